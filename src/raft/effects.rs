@@ -19,7 +19,7 @@ pub struct RaftConfig {
     pub heartbeat_ticks: usize,
     /// The maximum size of the entries in one message. A larger entry is sent alone.
     pub message_bytes_max: u64,
-    /// The maximum number of unacknowledged append messages per follower. Must be at least 1.
+    /// The limit on unacknowledged entries per follower, in messages of `message_bytes_max`. Must be at least 1.
     pub inflight_max: usize,
     /// The seed for election timeouts and read request ids. Each start of the replica uses a different seed.
     pub seed: u64,

@@ -6,7 +6,9 @@
 //! Heartbeats overtake entries on a slow link. The Raft library would take each response as a sign that the entries
 //! were lost, and send more. That is suppressed while the follower has a *backlog* of entries that wait to be sent.
 
+use super::effects::RaftConfig;
 use super::partition::PartitionRaft;
+use super::storage::SharedRaftStorage;
 use duramen_model::{CommitNotice, RaftIndex, ReplicaId, Term};
 use raft::prelude::{Message, MessageType};
 use raft::{ProgressState, StateRole};
@@ -14,6 +16,8 @@ use raft::{ProgressState, StateRole};
 /// Heartbeats are skipped only if an election timeout spans at least this many heartbeat intervals. The margin is
 /// needed because skipping a heartbeat can double the time between two messages to a follower.
 const HEARTBEATS_MIN: usize = 4;
+/// Beyond this many unacknowledged entries, each append counts as a full message again. That bounds the messages in flight.
+const SMALL_APPENDS_MAX: u64 = 512;
 
 #[derive(Debug, Default)]
 pub(super) struct FollowerSendTracker {
@@ -85,6 +89,29 @@ impl PartitionRaft {
             }
         }
         waiting
+    }
+
+    /// Lets the next append pass the Raft library's limit on messages in flight, if the bytes in flight leave room. The
+    /// library counts every append as a full message, so small ones would wait for a distant follower's acknowledgements.
+    ///
+    /// A follower that lags behind the majority or has a backlog keeps the limit, and so gets its entries in batches.
+    pub(super) fn make_room_for_append(&mut self) {
+        let raft = &mut self.engine.raft;
+        let committed = raft.raft_log.committed;
+        let last = raft.raft_log.last_index();
+        let term = raft.term;
+        for (id, progress) in raft.mut_prs().iter_mut() {
+            let is_candidate = progress.ins.full()
+                && progress.matched >= committed
+                && last < progress.matched + SMALL_APPENDS_MAX
+                && self.followers.of(term, *id).backlog_ticks == 0;
+            if is_candidate
+                && fits_in_flight(&self.storage, &self.config, progress.matched + 1, last)
+            {
+                // Acknowledgements are cumulative, so the next message's slot also covers the oldest message.
+                progress.ins.free_first_one();
+            }
+        }
     }
 
     /// Passes a message to the Raft library. A heartbeat response from a follower with a backlog triggers no append.
@@ -170,4 +197,18 @@ impl PartitionRaft {
         });
         self.engine.raft.msgs = messages;
     }
+}
+
+/// Returns whether the entries `first..=last` would fill fewer messages than may be in flight.
+fn fits_in_flight(storage: &SharedRaftStorage, config: &RaftConfig, first: u64, last: u64) -> bool {
+    let state = storage.0.borrow();
+    let end = RaftIndex(last + 1);
+    let mut next = RaftIndex(first);
+    for _ in 1..config.inflight_max {
+        next = next.plus(state.sizes.count_fitting(next, end, config.message_bytes_max));
+        if next >= end {
+            return true;
+        }
+    }
+    false
 }

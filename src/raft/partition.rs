@@ -269,6 +269,7 @@ impl PartitionRaft {
         placeholder: EntryPayloadPlaceholder,
     ) -> Result<RaftIndex, RaftError> {
         self.check_leads()?;
+        self.make_room_for_append();
         self.engine.propose(Vec::new(), placeholder.encode())?;
         Ok(self.last())
     }

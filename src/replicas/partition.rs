@@ -61,7 +61,7 @@ const ENTRY_BYTES_MAX: usize = 8 << 20;
 
 /// The approximate maximum size of one Raft message to a peer, in bytes.
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
-/// The maximum number of append messages that one Raft group may have in flight to one peer.
+/// The maximum number of full append messages that one Raft group may have in flight to one peer.
 const MESSAGES_IN_FLIGHT_MAX: usize = 16;
 /// The maximum size of the persisted entries that each Raft group keeps in memory for sending to its peers.
 const TAIL_BYTES_MAX: u64 = 2 << 20;

@@ -94,3 +94,32 @@ fn entries_are_not_resent_while_they_wait_for_the_link() {
     raft.update_backlogs(|_| false);
     assert_eq!(respond(&mut raft), [PeerKind::Append], "now it may be lost");
 }
+
+/// Proposes an entry, and returns the nodes to which the leader sends it at once.
+fn receivers_of_proposal(raft: &mut PartitionRaft) -> Vec<u32> {
+    raft.propose(EntryPayloadPlaceholder { records: 1, bytes: 8 }).expect("it leads");
+    let mut nodes: Vec<_> = settle(raft).iter().map(|append| append.to.node().0).collect();
+    nodes.sort_unstable();
+    nodes
+}
+
+#[test]
+fn appends_in_flight_are_limited_by_their_size() {
+    let mut raft = leader_of_three();
+    // Three entries fill a message, so the last of these begins the sixteenth.
+    for _ in 0..46 {
+        assert_eq!(receivers_of_proposal(&mut raft), [2, 3]);
+    }
+    assert!(receivers_of_proposal(&mut raft).is_empty());
+    assert_eq!(kinds(&acknowledge(&mut raft, 2, 47)), [PeerKind::Append]);
+}
+
+#[test]
+fn a_follower_that_lags_or_has_a_backlog_gets_no_additional_appends() {
+    let mut raft = leader_of_three();
+    (0..20).for_each(|_| propose(&mut raft));
+    acknowledge(&mut raft, 2, 2);
+    assert_eq!(receivers_of_proposal(&mut raft), [2]);
+    raft.update_backlogs(|_| true);
+    assert!(receivers_of_proposal(&mut raft).is_empty());
+}
