@@ -47,8 +47,9 @@ class Node:
     def __init__(self, duramen: str, directory: Path, number: int, founder: "Node | None", *flags: str) -> None:
         self.name = f"n{number}"
         self.addresses = {port: f"127.0.0.1:{free_port()}" for port in PORTS}
+        self.data_directory = directory / self.name
         self.log = directory / f"{self.name}.log"
-        self.command = [duramen, "serve", f"--data-dir={directory / self.name}"]
+        self.command = [duramen, "serve", f"--data-dir={self.data_directory}"]
         self.command += [f"--node-name={self.name}", *flags]
         self.command += [f"--{port}-addr={address}" for port, address in self.addresses.items()]
         if founder:
@@ -82,10 +83,10 @@ def start_secured(duramen: str, directory: Path, stack: ExitStack, count: int = 
 class Cluster:
     """Nodes that know each other. Leaving the block ends them."""
 
-    def __init__(self, duramen: str, directory: Path, count: int) -> None:
-        self.duramen, self.nodes = duramen, [Node(duramen, directory, 1, None)]
+    def __init__(self, duramen: str, directory: Path, count: int, *flags: str) -> None:
+        self.duramen, self.nodes = duramen, [Node(duramen, directory, 1, None, *flags)]
         for number in range(2, count + 1):
-            self.nodes.append(Node(duramen, directory, number, self.nodes[0]))
+            self.nodes.append(Node(duramen, directory, number, self.nodes[0], *flags))
 
     def __enter__(self) -> "Cluster":
         try:

@@ -26,6 +26,28 @@ check_compaction() { # [RECORDS [KILLS [SEED]]]
   python $trials/compaction.py "$duramen" "${1:-10000000}" "${2:-30}" "${3:-$RANDOM}"
 }
 
+# Builds the load program, and sets $load to its path.
+build_load() {
+  load=$tools/kafka-clients/go/load
+  go_tool
+  go -C tests/external/kafka-clients/go build -o "$load" ./load
+}
+
+# Counts and ratios that predict the speed on production hardware; `--help` lists the rows. The row `cores` compares
+# with the program that COSTS_BASELINE names, by default a build of the last release that replicated on one thread.
+# Takes five minutes, and needs Linux and 3 GB in /dev/shm.
+check_costs() { # [ROW…]
+  local release=f19a2a9d
+  local baseline=${COSTS_BASELINE:-$root/target/released/$release/target/release/duramen}
+  if [[ -z ${COSTS_BASELINE:-} && " ${*:-cores} " == *" cores "* ]]; then
+    build_release $release
+  fi
+  need_program strace
+  build_load
+  unset_duramen_variables
+  PYTHONPATH=$PYTHONPATH:$trials python3 -m costs "$duramen" "$load" "$baseline" "$@"
+}
+
 # Measures what idle partitions cost three nodes, and how fast they fail over. `--help` lists the arguments.
 check_idle() {
   python3 $trials/idle.py "$duramen" "$@"

@@ -3,12 +3,17 @@
 // In the shape "wait" each producer waits for each record, in "bulk" it sends as fast as it can, and in "steady" all
 // together send a fixed rate, which a consumer times from when each record was due. In "transactions" each commits ten
 // records at a time, and a transaction counts as one.
+//
+// With -controlled, the caller can take measurements of its own that leave out the setup. The program prints "ready",
+// starts at the first line of its standard input, and stops early if that input is closed.
 package main
 
 import (
+	"bufio"
 	"context"
 	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"flag"
 	"fmt"
 	"log"
@@ -22,6 +27,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
@@ -36,9 +42,11 @@ var (
 	rate       = flag.Int("rate", 10000, "records a second, in the shape steady")
 	timeline   = flag.Bool("timeline", false, "print the longest time of each quarter of a second to standard error")
 	probeDir   = flag.String("probe", "", "probe the disk in this directory, and list all stalls on standard error")
+	topic      = flag.String("topic", fmt.Sprint("load", time.Now().UnixNano()), "the topic, which may exist")
+	controlled = flag.Bool("controlled", false, "let standard input start and stop the load")
 
-	topic = fmt.Sprint("load", time.Now().UnixNano())
-	noise = make([]byte, 1<<20)
+	stopped atomic.Bool
+	noise   = make([]byte, 1<<20)
 )
 
 // The default of Java's client and of librdkafka.
@@ -76,7 +84,7 @@ func must(err error) {
 
 func client(more ...kgo.Opt) *kgo.Client {
 	all := []kgo.Opt{
-		kgo.SeedBrokers(strings.Split(*brokers, ",")...), kgo.DefaultProduceTopic(topic),
+		kgo.SeedBrokers(strings.Split(*brokers, ",")...), kgo.DefaultProduceTopic(*topic),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MaxBufferedRecords(50000),
 	}
 	c, err := kgo.NewClient(append(all, more...)...)
@@ -100,8 +108,10 @@ func create(ctx context.Context) {
 	c := client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.UnknownTopicRetries(100),
 		kgo.MetadataMinAge(100*time.Millisecond))
 	defer c.Close()
-	_, err := kadm.NewClient(c).CreateTopic(ctx, int32(*partitions), -1, nil, topic)
-	must(err)
+	_, err := kadm.NewClient(c).CreateTopic(ctx, int32(*partitions), -1, nil, *topic)
+	if !errors.Is(err, kerr.TopicAlreadyExists) {
+		must(err)
+	}
 	first := make([]*kgo.Record, *partitions)
 	for partition := range first {
 		first[partition] = record(0)
@@ -112,7 +122,7 @@ func create(ctx context.Context) {
 
 // Returns when the consumer has read from all partitions. The result waits until it has timed so many records.
 func consume(ctx context.Context, r *result) func(int64) {
-	c := client(kgo.ConsumeTopics(topic))
+	c := client(kgo.ConsumeTopics(*topic))
 	for read := 0; read < *partitions; must(ctx.Err()) {
 		read += c.PollFetches(ctx).NumRecords()
 	}
@@ -147,7 +157,7 @@ func transact(ctx context.Context, c *kgo.Client) {
 // A client that has sent its first record.
 func producer(ctx context.Context, number int) *kgo.Client {
 	if *shape == "transactions" {
-		c := client(kgo.TransactionalID(fmt.Sprint(topic, "-", number)))
+		c := client(kgo.TransactionalID(fmt.Sprint(*topic, "-", number)))
 		transact(ctx, c)
 		return c
 	}
@@ -161,7 +171,7 @@ func producer(ctx context.Context, number int) *kgo.Client {
 }
 
 func produce(ctx context.Context, c *kgo.Client, start time.Time, r *result) {
-	for sent := 0; time.Since(start) < *duration; sent++ {
+	for sent := 0; time.Since(start) < *duration && !stopped.Load(); sent++ {
 		switch *shape {
 		case "wait":
 			since := time.Now()
@@ -200,6 +210,16 @@ func processorSeconds() (seconds float64) {
 	return seconds
 }
 
+func awaitStart() {
+	fmt.Println("ready")
+	input := bufio.NewScanner(os.Stdin)
+	input.Scan()
+	go func() {
+		input.Scan()
+		stopped.Store(true)
+	}()
+}
+
 func main() {
 	flag.Parse()
 	rand.New(rand.NewSource(1)).Read(noise)
@@ -207,15 +227,19 @@ func main() {
 	defer cancel()
 	create(ctx)
 	clients := make([]*kgo.Client, *producers)
+	var all sync.WaitGroup
 	for n := range clients {
-		clients[n] = producer(ctx, n)
+		all.Go(func() { clients[n] = producer(ctx, n) })
 	}
+	all.Wait()
 	r := result{longest: make([]int64, int(4*duration.Seconds()))}
 	untilRead := func(int64) {}
 	if *shape == "steady" {
 		untilRead = consume(ctx, &r)
 	}
-	var all sync.WaitGroup
+	if *controlled {
+		awaitStart()
+	}
 	before, start := processorSeconds(), time.Now()
 	r.lock.Lock()
 	r.start = start

@@ -1,0 +1,1 @@
+"""Counts and ratios that predict the speed on slow disks, over distance and on many cores."""
