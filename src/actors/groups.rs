@@ -2,7 +2,7 @@
 
 pub use duramen_api::replicas::Undelivered;
 
-use super::raft::{Committed, FromPeer, RaftActor, TargetMembersChanged};
+use super::raft::{Committed, FromPeer, RaftActor, SharedHeartbeats, TargetMembersChanged};
 use crate::raft::TargetMembers;
 use arc_swap::ArcSwap;
 use duramen_model::{CommitNotice, GroupId, PeerMessage, ReplicaId};
@@ -20,6 +20,7 @@ pub struct Groups {
     /// A Raft member with a higher incarnation is newer than those lists, so a leader must not remove it for being
     /// absent from them.
     pub planned_incarnation: Arc<AtomicU32>,
+    pub(crate) heartbeats: Arc<SharedHeartbeats>,
 }
 
 /// A Raft replica that this node hosts.

@@ -2,7 +2,7 @@
 
 use crate::log::LogView;
 use duramen_api::presence::Connections;
-use duramen_model::{CommitNotice, GroupId, NodeId, PeerMessage};
+use duramen_model::{CommitNotice, GroupId, NodeHeartbeat, NodeId, PeerMessage};
 use std::sync::Arc;
 
 /// A Raft message for a peer. The replicator reads the payloads of [`duramen_model::PeerPayload::Stored`] entries from
@@ -28,6 +28,10 @@ pub trait PeerPost: Connections {
     /// Adds a commit notice to the next frame that is sent to the receiver's node. It replaces any unsent notice for
     /// the same Raft group.
     fn announce(&self, notice: CommitNotice);
+
+    /// Queues this node's heartbeat, which replaces any unsent one.
+    #[doc(hidden)]
+    fn post_heartbeat(&self, _to: NodeId, _heartbeat: NodeHeartbeat) {}
 
     /// Sets whether a Raft group's entries for a node are a copy, which yields to other entries.
     #[doc(hidden)]

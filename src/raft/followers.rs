@@ -15,7 +15,7 @@ use raft::{ProgressState, StateRole};
 
 /// Heartbeats are skipped only if an election timeout spans at least this many heartbeat intervals. The margin is
 /// needed because skipping a heartbeat can double the time between two messages to a follower.
-const HEARTBEATS_MIN: usize = 4;
+pub(super) const HEARTBEATS_MIN: usize = 4;
 /// Beyond this many unacknowledged entries, each append counts as a full message again. That bounds the messages in flight.
 const SMALL_APPENDS_MAX: u64 = 512;
 

@@ -18,6 +18,7 @@ mod partition;
 mod policy;
 mod queries;
 pub(crate) mod reconcile;
+mod skipped_ticks;
 mod starvation;
 mod step;
 mod storage;
@@ -39,6 +40,9 @@ pub use membership::{ChangeError, MemberStep, Membership, MembershipChange};
 pub use messages::InvalidPeerMessage;
 pub use partition::PartitionRaft;
 pub use policy::TargetMembers;
-pub(crate) use policy::{GroupEnvironment, GroupPolicy, GroupView, PolicyEffect, TransferReason};
+pub(crate) use policy::{
+    GroupEnvironment, GroupPolicy, GroupView, HeartbeatTiming, NodeHeartbeatTable, PolicyEffect,
+    TransferReason,
+};
 pub use reconcile::{LedGroup, MembershipReconcileAction, reconcile};
 pub use term_runs::RunLengthEncodedRaftTerms;

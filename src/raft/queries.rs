@@ -130,11 +130,32 @@ impl PartitionRaft {
 
     /// Like [`PartitionRaft::is_idle`], but ignores the unreachable replicas, for which `is_unreachable` returns `true`.
     pub fn is_idle_without(&self, is_unreachable: impl Fn(ReplicaId) -> bool) -> bool {
+        self.is_replicated(self.last(), is_unreachable)
+    }
+
+    /// Like [`PartitionRaft::is_idle_without`], but members need to have confirmed only the commit of the last membership
+    /// change. They learn of later commits from notices, which have no response.
+    pub(crate) fn is_settled_without(&self, is_unreachable: impl Fn(ReplicaId) -> bool) -> bool {
+        let membership_index = self.storage.0.borrow().hard_state.membership_index;
+        self.is_replicated(membership_index, is_unreachable)
+    }
+
+    /// Returns the other replicas to which a leader sends entries.
+    pub(crate) fn peers(&self) -> impl Iterator<Item = ReplicaId> {
+        let members = self.engine.raft.prs().iter().filter_map(|(id, _)| ReplicaId::from_raw(*id));
+        members.filter(|member| *member != self.config.me)
+    }
+
+    fn is_replicated(
+        &self,
+        known_commit: RaftIndex,
+        is_unreachable: impl Fn(ReplicaId) -> bool,
+    ) -> bool {
         let raft = &self.engine.raft;
         let last = raft.raft_log.last_index();
         let knows = |(id, progress): (&u64, &raft::Progress)| {
             *id == raft.id
-                || (progress.matched == last && progress.committed_index == last)
+                || (progress.matched == last && progress.committed_index >= known_commit.0)
                 || ReplicaId::from_raw(*id).is_some_and(&is_unreachable)
         };
         self.role() == Role::Leader

@@ -292,6 +292,7 @@ impl RunningReplica {
             leadership: Arc::clone(&context.leadership),
             wanted: Arc::clone(&members),
             planned_incarnation: Arc::clone(&context.groups.planned_incarnation),
+            heartbeats: Arc::clone(&context.groups.heartbeats),
             rollback: Arc::clone(&context.rollback),
             cache_memory: context.memory.caches.clone(),
             producer_memory: context.memory.producers.clone(),

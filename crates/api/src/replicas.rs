@@ -2,7 +2,7 @@
 
 use super::control::Answering;
 use duramen_metadata::cluster::Usage;
-use duramen_model::{CommitNotice, GroupId, PeerMessage, ReplicaId};
+use duramen_model::{CommitNotice, GroupId, NodeHeartbeat, NodeId, PeerMessage, ReplicaId};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -27,6 +27,10 @@ pub trait PeerMessageInbox: Send + Sync + fmt::Debug {
     fn deliver_commit(&self, notice: CommitNotice) {
         let _ = self.deliver(notice.to_heartbeat());
     }
+
+    /// Records a node's heartbeat.
+    #[doc(hidden)]
+    fn deliver_heartbeat(&self, _from: NodeId, _heartbeat: NodeHeartbeat) {}
 }
 
 /// The reason why a peer's message was not delivered.

@@ -39,7 +39,9 @@ pub use feature::Feature;
 pub use identity::{GroupId, NodeId, NodeNames, NodeNotFound, ReplicaId, TopicId, find_node};
 pub use key::partition_of_key;
 pub use membership::Membership;
-pub use peer::{CommitNotice, PeerEntry, PeerKind, PeerMessage, PeerPayload, PeerSnapshot};
+pub use peer::{
+    CommitNotice, NodeHeartbeat, PeerEntry, PeerKind, PeerMessage, PeerPayload, PeerSnapshot,
+};
 pub use record::{Header, Payload, Record};
 pub use text::{lines_of, text_of, unmarked};
 pub use throttle::LogThrottle;

@@ -3,7 +3,9 @@
 
 use super::{GroupId, RaftIndex, ReplicaId, Term};
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 /// The type of a message between replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -110,6 +112,22 @@ impl fmt::Debug for CommitNotice {
         let Self { group, from, to, term, commit } = self;
         write!(f, "Commit({group} {from}->{to} term {term}, commit {commit})")
     }
+}
+
+/// Shows that a node's leaders are running, except those that it lists. It has no term and no index, so it can neither
+/// confirm a read nor advance a commit.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct NodeHeartbeat {
+    /// The heartbeat applies only to followers whose leader has sent them a message within this time.
+    pub coverage: Duration,
+    /// The leaders that have recently crashed, hung or stepped down, and how long ago.
+    pub silent_leaders: BTreeMap<GroupId, Duration>,
+}
+
+impl NodeHeartbeat {
+    /// The maximum length of the list. A node with more silent leaders sends no heartbeat.
+    pub const SILENT_LEADERS_MAX: usize = 1024;
 }
 
 /// One entry that is sent to a follower.

@@ -14,6 +14,7 @@ impl actix::Handler<PeerLost> for RaftActor {
     fn handle(&mut self, PeerLost { node }: PeerLost, context: &mut Self::Context) {
         let Some((policy, view)) = self.policy_with_view() else { return };
         policy.transfers.on_peer_lost(node);
+        policy.idling.end_pause(&view);
         let must_wake = view.wakes_for_lost_peer(node);
         let candidates = view.candidates(node);
         // Standing for election requires a permit. Otherwise hundreds of replicas on this node would stand at once when
@@ -23,6 +24,7 @@ impl actix::Handler<PeerLost> for RaftActor {
         if raft.leader().is_some_and(|leader| leader.node() == node) {
             // Resume ticking if the replica was idle, so that its election timeout can expire if the leader is dead.
             self.policy.idling.wake();
+            self.leader_contact_at = None;
             debug!(self.env.logger(), "the leader's node cannot be reached"; "node" => %node,
                 "leader_node" => self.plan.name_of(node), "candidates" => ?candidates);
             raft.suspect_leader(candidates, at_once);
@@ -44,7 +46,8 @@ impl actix::Handler<PeerFound> for RaftActor {
     type Result = ();
 
     fn handle(&mut self, PeerFound { node }: PeerFound, context: &mut Self::Context) {
-        let Some((_, view)) = self.policy_with_view() else { return };
+        let Some((policy, view)) = self.policy_with_view() else { return };
+        policy.idling.end_pause(&view);
         if view.wakes_for_found_peer(node) {
             self.wake();
             self.drive();

@@ -11,6 +11,7 @@ mod copies;
 mod events;
 mod full_disk;
 mod handlers;
+mod heartbeats;
 mod invariants;
 mod members;
 mod messages;
@@ -34,6 +35,7 @@ mod transactions;
 mod writes;
 
 pub use crate::partition::sequences::{BatchTransactionInfo, RecoveredProducerState};
+pub(crate) use heartbeats::SharedHeartbeats;
 use messages::Pump;
 pub use messages::{
     AppendRejection, AppendResult, FlushOutcome, FromPeer, ListProducers, LogReady, PeerFound,
@@ -75,6 +77,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 use tail::RecentRaftEntryCache;
 use tokio::time::Instant;
 use writes::BufferedRaftStorageWrites;
@@ -135,7 +138,13 @@ pub struct RaftActor {
     needs_rebuild: bool,
     /// The role of this replica, as last published.
     published_role: LastPublishedRaftRole,
-    tick_timer: Option<SpawnHandle>,
+    tick_timer: Option<ticks::TickTimer>,
+    /// The most ticks that the timer may have left out since it last fired.
+    skipped_ticks: usize,
+    /// When the leader's last message arrived, by the clock of [`SharedHeartbeats`]. Node heartbeats count only while this
+    /// is set.
+    leader_contact_at: Option<Duration>,
+    is_ticking_leader: bool,
     /// The time of the last tick.
     last_tick_at: Option<Instant>,
     ticks: u64,
@@ -188,6 +197,9 @@ impl RaftActor {
             resets: resets::PendingLogResets::default(),
             published_role: LastPublishedRaftRole::default(),
             tick_timer: None,
+            skipped_ticks: 0,
+            leader_contact_at: None,
+            is_ticking_leader: false,
             last_tick_at: None,
             ticks: 0,
             policy: GroupPolicy::default(),

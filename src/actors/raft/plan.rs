@@ -1,11 +1,13 @@
 //! The inputs for building a replica, at startup and after each restart.
 
+use super::SharedHeartbeats;
 use crate::actors::groups::Wanted;
 use crate::log::batch::BatchLimits;
 use crate::partition::gather::GatherOptions;
 use crate::partition::peers::PeerPost;
 use crate::partition::published::{Published, TopicAppendSettings};
 use crate::partition::rollback::RollbackFlag;
+use crate::raft::HeartbeatTiming;
 use duramen_api::leadership::Leadership;
 use duramen_model::memory::MemoryPool;
 use duramen_model::{Durability, GroupId, NodeId, ReplicaId};
@@ -46,6 +48,14 @@ pub struct RaftOptions {
 }
 
 impl RaftOptions {
+    pub(super) fn timing(&self) -> HeartbeatTiming {
+        HeartbeatTiming {
+            tick: self.tick,
+            interval: self.tick * self.heartbeat_ticks as u32,
+            election_timeout: self.tick * self.election_ticks as u32,
+        }
+    }
+
     pub(crate) fn append_settings(&self) -> TopicAppendSettings {
         let Self { entry_bytes_max, payload_bytes_max, durability, .. } = *self;
         TopicAppendSettings { entry_bytes_max, payload_bytes_max, durability }
@@ -70,6 +80,7 @@ pub struct RaftPlan {
     /// partition's group with a higher incarnation was added later, so it must not be removed for being absent from
     /// `wanted`.
     pub planned_incarnation: Arc<AtomicU32>,
+    pub(crate) heartbeats: Arc<SharedHeartbeats>,
     pub(crate) rollback: Arc<RollbackFlag>,
     /// The memory that the producer tables of all replicas on this node share.
     pub(crate) producer_memory: MemoryPool,

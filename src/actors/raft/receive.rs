@@ -46,6 +46,7 @@ impl RaftActor {
         }
         match raft.receive(&message) {
             Ok(()) => {
+                self.record_contact(&message);
                 self.drive();
                 if self.policy.promotions.on_message(&message) {
                     self.reconcile();

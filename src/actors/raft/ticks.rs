@@ -14,6 +14,15 @@ const RECONCILE_TICKS: u64 = 4;
 const STARVED_ELECTIONS: u32 = 2;
 /// The number of election timeouts during which only the first initial voter of a new group stands for election.
 const BOOTSTRAP_ELECTIONS: u64 = 6;
+/// The number of heartbeat intervals between the ticks of a follower whose leader is alive.
+const FOLLOWER_STRIDE_HEARTBEATS: usize = 2;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct TickTimer {
+    handle: SpawnHandle,
+    /// The timer's period, in ticks.
+    stride: usize,
+}
 
 impl RaftActor {
     /// Starts or stops the tick timer. No ticks are needed while the group is quiesced, or while its leader is the only
@@ -26,43 +35,59 @@ impl RaftActor {
             !is_idle_alone || self.plan.wanted.load().voters.iter().any(|one| *one != self.plan.me);
         let is_needed = self.raft.is_some() && has_work && !self.policy.idling.is_quiesced();
         self.plan.published.set_quiet(self.policy.idling.is_quiesced());
-        match (self.tick_timer, is_needed) {
-            (None, true) => {
-                let every = self.plan.options.tick;
-                self.tick_timer = Some(context.run_interval(every, Self::tick));
-            }
-            (Some(handle), false) => {
-                context.cancel_future(handle);
-                self.tick_timer = None;
+        self.update_leader_entry(leads, is_needed);
+        if !is_needed {
+            if let Some(timer) = self.tick_timer.take() {
+                context.cancel_future(timer.handle);
                 self.last_tick_at = None;
             }
-            _ => {}
+        } else if self.tick_timer.is_none_or(|timer| timer.stride > self.stride_max()) {
+            self.set_stride(1, context);
+        }
+    }
+
+    /// Returns how many ticks may pass until the timer has to fire. A follower only waits for its election timeout, so it
+    /// skips ticks while that is far off.
+    fn stride_max(&self) -> usize {
+        let stride = FOLLOWER_STRIDE_HEARTBEATS * self.plan.options.heartbeat_ticks;
+        let may_skip = self.leader_contact_at.is_some()
+            && self.reads.is_empty()
+            && self.disk_full_reason.is_none()
+            && self.raft.as_ref().is_some_and(|raft| raft.can_skip_ticks(stride));
+        if may_skip { stride } else { 1 }
+    }
+
+    /// Restarts the timer. It keeps its phase, or all followers of a lost node would ask for election permits at once.
+    fn set_stride(&mut self, stride: usize, context: &mut Context<Self>) {
+        let now = Instant::now();
+        let tick = self.plan.options.tick;
+        if let Some(last) = &mut self.last_tick_at {
+            let whole_ticks = now.duration_since(*last).as_nanos() / tick.as_nanos();
+            *last += tick * whole_ticks as u32;
+        }
+        let period = tick * stride as u32;
+        let first = self.last_tick_at.unwrap_or(now) + period;
+        let handle = context.run_interval_at(first, period, Self::tick);
+        if let Some(old) = self.tick_timer.replace(TickTimer { handle, stride }) {
+            context.cancel_future(old.handle);
         }
     }
 
     fn tick(&mut self, context: &mut Context<Self>) {
+        let Some(TickTimer { stride, .. }) = self.tick_timer else { return };
         let now = Instant::now();
         let RaftOptions { tick, election_ticks, .. } = self.plan.options;
         if is_catch_up_tick(self.last_tick_at, now, tick) {
             return;
         }
-        if self.last_tick_at.replace(now).is_some_and(|last| now > last + tick + tick / 2) {
+        let period = tick * stride as u32;
+        if self.last_tick_at.replace(now).is_some_and(|last| now > last + period + tick / 2) {
             self.plan.leadership.note_starved(tick * election_ticks as u32 * STARVED_ELECTIONS);
         }
         self.ticks += 1;
         self.check_backlogs();
         self.run_policy(|policy, view| policy.transfers.hand_over_if_full(view));
-        let may_tick =
-            self.ticks_with_full_disk() && self.tick_during_bootstrap() && self.may_campaign();
-        let Some(raft) = &mut self.raft else { return };
-        match (may_tick, self.plan.leadership.is_starved()) {
-            (true, false) => raft.tick(),
-            (true, true) => raft.tick_starved(),
-            (false, _) => {}
-        }
-        if let Some(read) = self.reads.tick() {
-            raft.read_index(read);
-        }
+        self.tick_raft();
         if self.ticks.is_multiple_of(RECONCILE_TICKS) {
             self.reconcile();
             self.publish_left_behind();
@@ -77,9 +102,36 @@ impl RaftActor {
         }
         let has_work = self.has_pending_io() || !self.proposals.is_idle();
         self.run_policy(|policy, view| policy.quiesce_if_idle(view, has_work));
+        // Only a tick lengthens the stride, so that messages cannot keep postponing the timer.
+        let next_stride = self.stride_max();
+        self.skipped_ticks = next_stride - 1;
+        if next_stride != stride {
+            self.set_stride(next_stride, context);
+        }
         self.update_ticking(context);
         if !self.proposals.is_empty() {
             self.queue_pump(context); // a leadership transfer may have failed
+        }
+    }
+
+    /// Advances the timers of the state machine and of pending reads.
+    fn tick_raft(&mut self) {
+        self.tick_as_follower();
+        let is_paused = self.tick_as_leader();
+        let may_tick =
+            self.ticks_with_full_disk() && self.tick_during_bootstrap() && self.may_campaign();
+        let Some(raft) = &mut self.raft else { return };
+        if is_paused {
+            if self.ticks.is_multiple_of(self.plan.options.heartbeat_ticks as u64) {
+                raft.skip_heartbeat();
+            }
+        } else if may_tick && self.plan.leadership.is_starved() {
+            raft.tick_starved();
+        } else if may_tick {
+            raft.tick();
+        }
+        if let Some(read) = self.reads.tick() {
+            raft.read_index(read);
         }
     }
 
@@ -133,6 +185,8 @@ impl RaftActor {
 
     /// Handles the leader's notice that the group is idle.
     pub(super) fn quiesce(&mut self, notice: &PeerMessage) {
+        // A follower that disagrees has to time out, in order to wake its leader.
+        self.leader_contact_at = None;
         let has_work = self.has_pending_io();
         if let Some((policy, view)) = self.policy_with_view() {
             policy.idling.on_notice(&view, notice, has_work);

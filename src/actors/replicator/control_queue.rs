@@ -5,13 +5,14 @@ use super::entry_queue::{FrameDraft, carries_entries};
 use super::link::PeerLink;
 use super::outbox::Outbox;
 use super::reports::SentReports;
-use duramen_client::wire::peer::{commit_to_pb, message_to_pb, wire_bytes};
-use duramen_model::{PeerKind, PeerMessage};
+use duramen_client::wire::peer::{commit_to_pb, heartbeat_to_pb, message_to_pb, wire_bytes};
+use duramen_model::{NodeHeartbeat, PeerKind, PeerMessage};
 use std::collections::VecDeque;
 
 #[derive(Default)]
 pub(super) struct ControlQueue {
     messages: VecDeque<PeerMessage>,
+    heartbeat: Option<NodeHeartbeat>,
     pub reports: SentReports,
     /// Whether this node's condition, or the set of Raft groups that it leads, may have changed since the last report.
     pub is_report_due: bool,
@@ -21,17 +22,25 @@ pub(super) struct ControlQueue {
 
 impl ControlQueue {
     pub fn is_due(&self) -> bool {
-        !self.messages.is_empty() || self.is_report_due || self.are_commits_due
+        !self.messages.is_empty()
+            || self.heartbeat.is_some()
+            || self.is_report_due
+            || self.are_commits_due
     }
 
     /// Returns whether nothing is waiting but the responses to entries, and commit notices. Neither is lost for long if
     /// it travels with entries, because the next heartbeat makes up for it.
     pub fn may_join_entries(&self) -> bool {
-        !self.is_report_due && self.messages.iter().all(|it| it.kind == PeerKind::AppendAnswer)
+        !self.is_report_due
+            && self.heartbeat.is_none()
+            && self.messages.iter().all(|it| it.kind == PeerKind::AppendAnswer)
     }
 
     /// Takes the outbox's messages, unless earlier ones are still unsent. A full outbox can then drop heartbeats.
     pub fn refill(&mut self, outbox: &Outbox) {
+        if let Some(newest) = outbox.take_heartbeat() {
+            self.heartbeat = Some(newest);
+        }
         if !self.messages.is_empty() {
             return;
         }
@@ -52,6 +61,7 @@ impl ControlQueue {
         if std::mem::take(&mut self.is_report_due) {
             self.reports.add_changes(&link.parts.leadership, frame);
         }
+        frame.heartbeat = self.heartbeat.take().map(heartbeat_to_pb);
         frame.messages.reserve(self.messages.len());
         let mut count = 0;
         let mut bytes = 0;

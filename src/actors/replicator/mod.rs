@@ -28,7 +28,7 @@ use super::groups::{Groups, Undelivered};
 use crate::partition::peers::Outgoing;
 use actix::prelude::*;
 use duramen_client::wire::peer::PeerProof;
-use duramen_model::{CommitNotice, NodeId, PeerMessage};
+use duramen_model::{CommitNotice, NodeHeartbeat, NodeId, PeerMessage};
 use duramen_observe::{Mail, MailLoad};
 use duramen_supervision::{ActorEnv, Backoff, ChildSpec, Restart, mail, receives};
 use link::PeerLink;
@@ -60,6 +60,11 @@ impl PeerMessageInbox for Groups {
 
     fn deliver_commit(&self, notice: CommitNotice) {
         Groups::deliver_commit(self, notice);
+    }
+
+    fn deliver_heartbeat(&self, from: NodeId, heartbeat: NodeHeartbeat) {
+        let now = self.heartbeats.now();
+        self.heartbeats.lock().receive(from, heartbeat, now);
     }
 }
 

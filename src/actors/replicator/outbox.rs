@@ -6,7 +6,7 @@ use super::entry_queue::{EntryQueue, TrafficClass, carries_entries};
 use crate::partition::peers::Outgoing;
 use duramen_client::wire::peer::wire_bytes;
 use duramen_model::memory::MemoryPool;
-use duramen_model::{CommitNotice, GroupId, PeerKind};
+use duramen_model::{CommitNotice, GroupId, NodeHeartbeat, PeerKind};
 use duramen_observe::metrics::Counter;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, VecDeque};
@@ -62,6 +62,7 @@ struct PeerOutboxState {
     /// The newest commit notice of each Raft group. These notices must be sent by `commits_due`.
     commits: BTreeMap<GroupId, CommitNotice>,
     commits_due: Option<Instant>,
+    heartbeat: Option<NodeHeartbeat>,
     /// The count and size of all unsent messages, whether reserved, queued, or already taken by the connection.
     usage: OutboxUsage,
     /// A generation number that is incremented each time the outbox is closed, which invalidates earlier reservations.
@@ -252,6 +253,20 @@ impl Outbox {
         }
     }
 
+    /// Stores this node's heartbeat in place of any unsent one.
+    pub(super) fn set_heartbeat(&self, heartbeat: NodeHeartbeat) {
+        let mut state = self.lock_state();
+        if state.connected {
+            state.heartbeat = Some(heartbeat);
+            drop(state);
+            self.not_empty.notify_one();
+        }
+    }
+
+    pub(super) fn take_heartbeat(&self) -> Option<NodeHeartbeat> {
+        self.lock_state().heartbeat.take()
+    }
+
     /// Takes all pending commit notices.
     pub(super) fn take_commits(&self) -> BTreeMap<GroupId, CommitNotice> {
         let mut state = self.lock_state();
@@ -295,7 +310,7 @@ impl Outbox {
     pub async fn filled(&self) {
         loop {
             let due = match &*self.lock_state() {
-                state if state.queue.is_empty() => state.commits_due,
+                state if state.queue.is_empty() && state.heartbeat.is_none() => state.commits_due,
                 _ => return,
             };
             match due {

@@ -9,7 +9,7 @@ use duramen_api::leadership::Leadership;
 use duramen_api::presence::Connections;
 use duramen_guards::tls::ClientTls;
 use duramen_model::memory::MemoryPool;
-use duramen_model::{CommitNotice, GroupId, NodeId, PeerKind};
+use duramen_model::{CommitNotice, GroupId, NodeHeartbeat, NodeId, PeerKind};
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;
 use duramen_supervision::{ActorRef, ActorThread, Supervisor, TreeError};
@@ -218,6 +218,14 @@ impl PeerPost for Peers {
             return peer.outbox.push(outgoing);
         }
         self.post(to, vec![outgoing])
+    }
+
+    fn post_heartbeat(&self, to: NodeId, heartbeat: NodeHeartbeat) {
+        if !self.blocked.read().contains(&to)
+            && let Some(peer) = self.peers.read().get(&to)
+        {
+            peer.outbox.set_heartbeat(heartbeat);
+        }
     }
 
     fn set_copying(&self, to: NodeId, group: GroupId, is_copy: bool) {

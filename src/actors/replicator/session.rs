@@ -195,8 +195,11 @@ fn send_counted(
     is_windowed: bool,
 ) {
     let frame = draft.frame;
-    let messages =
-        frame.messages.len() + draft.split_messages + usize::from(!frame.commits.is_empty());
+    let heartbeats = frame.heartbeat.as_ref().map_or(0, |it| 1 + it.silent_leaders.len());
+    let messages = frame.messages.len()
+        + draft.split_messages
+        + heartbeats
+        + usize::from(!frame.commits.is_empty());
     let has_news = !frame.leads.is_empty() || frame.condition.is_some() || frame.status.is_some();
     if messages > 0 || has_news || !frame.parts.is_empty() {
         let counters = &link.outbox.counters;

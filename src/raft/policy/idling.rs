@@ -1,6 +1,8 @@
 //! Quiesces an idle group, as CockroachDB does. An idle leader whose active followers have all entries stops ticking and
 //! asks them to do the same, so that idle groups cost nothing.
 //!
+//! Between its last entry and then, the leader *pauses* its heartbeats, and [`super::node_heartbeats`] stand in.
+//!
 //! A replica wakes for a request, for a peer's message, for new targets, and when its leader is lost. The `wakes_for_`
 //! methods decide about the other events.
 
@@ -8,10 +10,11 @@ use super::promotions::has_possible_step;
 use super::{GroupView, PolicyEffect};
 use crate::raft::{ReplicaProgress, Role};
 use duramen_metadata::injected::{InjectedBug, is_injected};
-use duramen_model::{NodeId, PeerKind, PeerMessage, RaftIndex, ReplicaId};
+use duramen_model::{GroupId, NodeId, PeerKind, PeerMessage, RaftIndex, ReplicaId};
+use std::time::Duration;
 
 /// The time for which a Raft group must be idle before it quiesces, in election timeouts.
-const QUIESCE_AFTER_ELECTIONS: u64 = 3;
+pub(super) const QUIESCE_AFTER_ELECTIONS: u32 = 3;
 
 #[derive(Debug, Default)]
 pub struct IdleTracker {
@@ -19,6 +22,9 @@ pub struct IdleTracker {
     idle_ticks: u64,
     idle_index: RaftIndex,
     is_quiesced: bool,
+    /// The time until which heartbeats may pause after the entry at `pause_index`.
+    pause_until: Duration,
+    pause_index: RaftIndex,
 }
 
 impl IdleTracker {
@@ -34,14 +40,36 @@ impl IdleTracker {
         std::mem::take(&mut self.is_quiesced)
     }
 
+    /// Resumes heartbeats until the next entry, because a follower may have missed a message.
+    pub fn end_pause(&mut self, view: &GroupView<'_>) {
+        self.pause_index = view.raft.last();
+        self.pause_until = Duration::ZERO;
+    }
+
+    pub(super) fn has_recent_entry(
+        &mut self,
+        view: &GroupView<'_>,
+        now: Duration,
+        pause_max: Duration,
+    ) -> bool {
+        if self.pause_index != view.raft.last() {
+            self.pause_index = view.raft.last();
+            self.pause_until = now + pause_max;
+        }
+        now < self.pause_until
+    }
+
     pub(super) fn on_tick(&mut self, view: &GroupView<'_>, has_work: bool) -> Option<PolicyEffect> {
         let raft = view.raft;
         let is_still_idle = !has_work
             && view.is_idle_leader()
             && std::mem::replace(&mut self.idle_index, raft.last()) == raft.last();
         self.idle_ticks = if is_still_idle { self.idle_ticks + 1 } else { 0 };
-        if self.idle_ticks < QUIESCE_AFTER_ELECTIONS * view.election_ticks() {
+        if self.idle_ticks < u64::from(QUIESCE_AFTER_ELECTIONS) * view.election_ticks() {
             return None;
+        }
+        if !raft.is_idle_without(|replica| !view.is_reachable(replica)) {
+            return None; // no later heartbeat would make up for a lost commit notice
         }
         let followers: Vec<_> =
             view.followers().filter(|it| view.is_reachable(it.replica)).collect();
@@ -102,9 +130,19 @@ impl GroupView<'_> {
             || self.raft.membership().voters.iter().any(|voter| self.has_failed(*voter))
     }
 
+    pub(super) fn can_rely_on_nodes(&self, is_mutual: impl Fn(NodeId) -> bool) -> bool {
+        // A lost commit notice of the controller would leave a node's catalogue stale for the whole pause.
+        self.group() != GroupId::CONTROLLER
+            && self.is_idle_leader()
+            && self.followers().all(|follower| {
+                let is_covered = follower.is_active && is_mutual(follower.replica.node());
+                is_covered || !self.is_reachable(follower.replica)
+            })
+    }
+
     fn is_idle_leader(&self) -> bool {
         let is_reachable = |replica: ReplicaId| self.is_reachable(replica);
-        self.raft.is_idle_without(|replica| !is_reachable(replica))
+        self.raft.is_settled_without(|replica| !is_reachable(replica))
             // Only ticks make a leader step down or hand over.
             && (self.raft.membership().has_majority(is_reachable) || is_injected(InjectedBug::QuietWithoutMajority))
             && !self.is_sick_leader()

@@ -2,15 +2,18 @@
 //! when a group stops ticking. Each is a small state machine that reads a [`GroupView`] and returns effects.
 
 mod idling;
+mod node_heartbeats;
 mod promotions;
 mod successor;
 mod transfers;
 mod view;
 
+pub use node_heartbeats::{HeartbeatTiming, NodeHeartbeatTable};
 pub use view::{GroupEnvironment, GroupView, TargetMembers};
 
 use super::MembershipChange;
-use duramen_model::{PeerMessage, ReplicaId};
+use duramen_model::{NodeId, PeerMessage, ReplicaId};
+use std::time::Duration;
 
 /// An action that the caller must carry out.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,6 +72,20 @@ impl GroupPolicy {
     pub fn on_targets_changed(&mut self) {
         self.transfers.cancel_hand_back();
         self.promotions.end_round();
+    }
+
+    /// Returns whether a leader may leave this tick's heartbeats to its node. `is_mutual` says whether node heartbeats
+    /// flow to and from a node. Call this before each tick of a leader.
+    pub fn pauses_heartbeats(
+        &mut self,
+        view: &GroupView<'_>,
+        now: Duration,
+        timing: HeartbeatTiming,
+        is_mutual: impl Fn(NodeId) -> bool,
+    ) -> bool {
+        self.idling.has_recent_entry(view, now, timing.pause_max())
+            && !self.promotions.has_round()
+            && view.can_rely_on_nodes(is_mutual)
     }
 
     /// Call this at each tick. `has_work` says whether a request or a write is in progress.

@@ -23,6 +23,10 @@ impl Promotions {
             && self.round.as_mut().is_some_and(|round| round.record_response(message.from))
     }
 
+    pub(super) fn has_round(&self) -> bool {
+        self.round.is_some()
+    }
+
     pub(super) fn end_round(&mut self) {
         self.round = None;
     }

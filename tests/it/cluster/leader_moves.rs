@@ -147,7 +147,7 @@ fn new_partitions_wait_for_their_preferred_leader_if_it_starts_late() {
     });
 }
 
-fn peer_messages(cluster: &Cluster) -> f64 {
+pub(super) fn peer_messages(cluster: &Cluster) -> f64 {
     let mut snapshot = Snapshot::default();
     let count = |line: &str| {
         line.strip_prefix("duramen_peer_messages_total")?.rsplit(' ').next()?.parse::<f64>().ok()

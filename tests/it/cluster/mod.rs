@@ -17,6 +17,7 @@ mod leader_moves;
 mod minority;
 mod moves;
 mod names;
+mod node_heartbeats;
 mod orchestrated;
 mod order;
 mod placement;

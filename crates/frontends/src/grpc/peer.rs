@@ -25,7 +25,7 @@ use duramen_api::transactions::TransactionsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::{
     COMMAND_BYTES_MAX, ENTRIES_HEADER, FLOW_CONTROL_HEADER, FRAME_BYTES_MAX, MessageAssembler,
-    PROTOCOL_MAX, PROTOCOL_MIN, commit_from_pb, message_from_pb,
+    PROTOCOL_MAX, PROTOCOL_MIN, commit_from_pb, heartbeat_from_pb, message_from_pb,
 };
 use duramen_metadata::cluster::view::NodeStatusReport;
 use duramen_metadata::cluster::{NodeReport, Rejection, RejectionKind};
@@ -270,6 +270,11 @@ impl PeerService {
                 self.deps.leadership.learn_withdrawal(group, from);
             }
             self.deps.leadership.conditions().learn_status(from, status.clone());
+        }
+        if let Some(heartbeat) = frame.heartbeat {
+            let heartbeat =
+                heartbeat_from_pb(heartbeat).map_err(|error| wrong(error.to_string()))?;
+            self.deps.inbox.deliver_heartbeat(from, heartbeat);
         }
         for leads in frame.leads {
             let group = GroupId::from_raw(leads.group);

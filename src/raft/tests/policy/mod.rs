@@ -2,6 +2,7 @@
 //! election, so every transfer fails. An election timeout has ten ticks.
 
 mod idling;
+mod node_heartbeats;
 mod promotions;
 mod transfers;
 

@@ -29,6 +29,26 @@ pub struct PeerFrame {
     /// Asks the receiver to acknowledge this frame at once.
     #[prost(bool, tag = "9")]
     pub wants_ack: bool,
+    /// Sent at each heartbeat interval while the two nodes share a group that is not idle. Earlier releases ignore it.
+    #[prost(message, optional, tag = "10")]
+    pub heartbeat: ::core::option::Option<NodeHeartbeat>,
+}
+/// Shows that the sender's leaders are running, except those that it lists. It only postpones elections.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NodeHeartbeat {
+    /// It applies only to followers whose leader has sent them a message within this time.
+    #[prost(uint32, tag = "1")]
+    pub coverage_ms: u32,
+    #[prost(message, repeated, tag = "2")]
+    pub silent_leaders: ::prost::alloc::vec::Vec<SilentLeader>,
+}
+/// A leader that has recently crashed, hung or stepped down.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SilentLeader {
+    #[prost(uint64, tag = "1")]
+    pub group: u64,
+    #[prost(uint32, tag = "2")]
+    pub silent_ms: u32,
 }
 /// The next bytes of a large message. A stream has at most one incomplete message for each group.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -5,6 +5,7 @@
 use super::assembler::SPLIT_MESSAGES_MAX;
 use super::convert::{ENTRIES_MAX, FRAME_BYTES_MAX};
 use crate::wire::pb::duramen::v1 as pb;
+use duramen_model::NodeHeartbeat;
 use prost::Message;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use std::marker::PhantomData;
@@ -138,6 +139,7 @@ impl SizeLimitedPeerMessage for pb::PeerFrame {
         let mut statuses = 0;
         let mut replicas = 0;
         let mut parts = 0;
+        let mut silent_leaders = 0;
         fields(bytes, |number, field| match number {
             2 => {
                 count(&mut messages, "messages", MESSAGES_MAX)?;
@@ -157,6 +159,12 @@ impl SizeLimitedPeerMessage for pb::PeerFrame {
             3 => count(&mut leads, "leaders", LEADS_MAX),
             4 => count(&mut commits, "commits", MESSAGES_MAX),
             8 => count(&mut parts, "parts", SPLIT_MESSAGES_MAX),
+            10 => fields(field, |number, _| match number {
+                2 => {
+                    count(&mut silent_leaders, "silent leaders", NodeHeartbeat::SILENT_LEADERS_MAX)
+                }
+                _ => Ok(()),
+            }),
             5 => {
                 count(&mut conditions, "conditions", 1)?;
                 at_most(field, CONDITION_BYTES_MAX)

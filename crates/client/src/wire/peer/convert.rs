@@ -3,9 +3,11 @@
 
 use crate::wire::pb::duramen::v1 as pb;
 use duramen_model::{
-    CommitNotice, GroupId, PeerEntry, PeerKind, PeerMessage, PeerPayload, PeerSnapshot, RaftIndex,
-    ReplicaId, Term,
+    CommitNotice, GroupId, NodeHeartbeat, PeerEntry, PeerKind, PeerMessage, PeerPayload,
+    PeerSnapshot, RaftIndex, ReplicaId, Term,
 };
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 /// The maximum payload size of one Raft message, in bytes.
 pub const MESSAGE_BYTES_MAX: u64 = 64 << 20;
@@ -206,6 +208,35 @@ pub fn commit_from_pb(notice: pb::CommitNotice) -> Result<CommitNotice, PeerWire
         to: replica(to)?,
         term: Term(term),
         commit: RaftIndex(commit),
+    })
+}
+
+/// Converts a node's heartbeat to protobuf.
+#[doc(hidden)]
+pub fn heartbeat_to_pb(heartbeat: NodeHeartbeat) -> pb::NodeHeartbeat {
+    let millis = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
+    let silent_leaders = heartbeat
+        .silent_leaders
+        .into_iter()
+        .map(|(group, time)| pb::SilentLeader { group: group.raw(), silent_ms: millis(time) })
+        .collect();
+    pb::NodeHeartbeat { coverage_ms: millis(heartbeat.coverage), silent_leaders }
+}
+
+/// Converts a node's heartbeat from protobuf.
+///
+/// # Errors
+/// Fails if a group id is invalid.
+#[doc(hidden)]
+pub fn heartbeat_from_pb(heartbeat: pb::NodeHeartbeat) -> Result<NodeHeartbeat, PeerWireError> {
+    let mut silent_leaders = BTreeMap::new();
+    for pb::SilentLeader { group: raw, silent_ms } in heartbeat.silent_leaders {
+        let group = GroupId::from_raw(raw).ok_or(PeerWireError::Group { raw })?;
+        silent_leaders.insert(group, Duration::from_millis(silent_ms.into()));
+    }
+    Ok(NodeHeartbeat {
+        coverage: Duration::from_millis(heartbeat.coverage_ms.into()),
+        silent_leaders,
     })
 }
 

@@ -17,7 +17,7 @@ pub use connection::{
 };
 pub use convert::{
     ENTRIES_MAX, FRAME_BYTES_MAX, MESSAGE_BYTES_MAX, PeerWireError, commit_from_pb, commit_to_pb,
-    message_from_pb, message_to_pb, wire_bytes,
+    heartbeat_from_pb, heartbeat_to_pb, message_from_pb, message_to_pb, wire_bytes,
 };
 
 pub use proof::PeerProof;
