@@ -65,6 +65,7 @@ mod real_input;
 mod restore;
 mod schema_import;
 mod schemas;
+mod service_rounds;
 mod services;
 mod shards;
 mod skips;
