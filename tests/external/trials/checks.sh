@@ -33,14 +33,19 @@ build_load() {
   go -C tests/external/kafka-clients/go build -o "$load" ./load
 }
 
+baseline_release=f19a2a9d
+baseline=${COSTS_BASELINE:-$root/target/released/$baseline_release/target/release/duramen}
+
+build_baseline() {
+  [ -n "${COSTS_BASELINE:-}" ] || build_release $baseline_release
+}
+
 # Counts and ratios that predict the speed on production hardware; `--help` lists the rows. The row `cores` compares
 # with the program that COSTS_BASELINE names, by default a build of the last release that replicated on one thread.
 # Takes five minutes, and needs Linux and 3 GB in /dev/shm.
 check_costs() { # [ROW…]
-  local release=f19a2a9d
-  local baseline=${COSTS_BASELINE:-$root/target/released/$release/target/release/duramen}
-  if [[ -z ${COSTS_BASELINE:-} && " ${*:-cores} " == *" cores "* ]]; then
-    build_release $release
+  if [[ " ${*:-cores} " == *" cores "* ]]; then
+    build_baseline
   fi
   need_program strace
   build_load
@@ -96,6 +101,16 @@ check_prometheus() {
 # Needs Linux's loopback addresses.
 check_replacement() {
   timeout 900 python3 $trials/replacement.py "$duramen"
+}
+
+# Device bytes and throughput on a volume with little bandwidth, and syncs on a slow one, beside the baseline of
+# check_costs. Takes two minutes, and needs root, FUSE and loop devices. Run it on a quiet machine.
+check_slow_disks() {
+  debian e2fsprogs fuse3 libnbd-bin nbdkit strace xfsprogs
+  build_baseline
+  build_load
+  unset_duramen_variables
+  python3 $trials/slow_disks.py "$duramen" "$load" "$baseline"
 }
 
 # While a topic is copied over 100 Mbit/s links, a producer on another topic stays fast, and the copy uses at least half
