@@ -6,12 +6,15 @@
 //! - Readers see a frame only when it is completely written.
 //! - After a failed write or sync, the log rejects all further changes.
 
+use super::background::PendingCheckpoint;
+use super::cancellable_write::CancellableWrite;
 use super::checkpoint::{DurableLogPosition, LogRecoveryCheckpoint};
 use super::control::{InjectedLogBug, is_injected};
 use super::disk::{Disk, DiskFile};
 use super::entry::{Appended, Entry, EntryPayload, Placed, Recovered, Synced, Written};
 use super::error::{LogError, is_full};
 use super::frame::{self, FrameEncoder};
+use super::health::LogHealth;
 use super::index::{IndexEntry, SegmentIndex};
 use super::journal::PerLogJournalHandle;
 use super::options::LogOptions;
@@ -24,7 +27,7 @@ use super::zeros;
 use duramen_model::{Clock, Offset, RaftIndex, Term, Timestamp};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 /// The initial step size for preallocating a segment with zeros, equal to one file system block. Each further step is
 /// four times as large, up to the configured limit.
@@ -93,6 +96,10 @@ pub struct Log {
     pub(super) durable: DurableLogPosition,
     /// The checkpoint that is currently stored in the log's checkpoint file.
     pub(super) persisted: LogRecoveryCheckpoint,
+    /// The checkpoint with which another thread may be replacing `persisted`.
+    pub(super) pending_checkpoint: Option<Box<PendingCheckpoint>>,
+    /// The pending write of the producer table, if any.
+    pub(super) table_write: Weak<CancellableWrite>,
     pub(super) space: Arc<SpaceAccount>,
     /// The priority of the current write, which determines how much of the disk reserve it may use.
     pub(super) priority: Priority,
@@ -102,7 +109,7 @@ pub struct Log {
     pub(super) journal_membership: Option<PerLogJournalHandle>,
     /// The last entry that may be removed from the front of the log.
     pub(super) removable_index: RaftIndex,
-    poison_reason: Option<String>,
+    pub(super) health: Arc<LogHealth>,
 }
 
 /// The state of a log as recovered from disk, from which writing resumes.
@@ -169,13 +176,15 @@ impl Log {
             previous_term: ready.previous_term,
             durable,
             persisted: ready.persisted,
+            pending_checkpoint: None,
+            table_write: Weak::new(),
             space: Arc::new(space),
             priority: Priority::Records,
             spare: None,
             encoder: FrameEncoder::new(ready.identity),
             journal_membership: None,
             removable_index: RaftIndex(u64::MAX),
-            poison_reason: None,
+            health: Arc::default(),
         };
         Ok((log, recovered))
     }
@@ -217,7 +226,7 @@ impl Log {
 
     /// Returns whether a write or sync has failed. A poisoned log rejects all changes, but can still be read.
     pub fn is_poisoned(&self) -> bool {
-        self.poison_reason.is_some()
+        self.health.check().is_err()
     }
 
     /// Appends entries, and rolls to new segments as needed. The entries are not durable until they are synced. The
@@ -283,9 +292,14 @@ impl Log {
     /// # Errors
     /// [`LogError::DiskFull`]: the old checkpoint stays valid. Other errors poison the log.
     pub fn checkpoint(&mut self) -> Result<(), LogError> {
+        self.begin_checkpoint(None)?.run();
+        self.finish_checkpoint()
+    }
+
+    /// Rebuilds the indexes that were found to be wrong, and saves rebuilt time indexes. Fails like [`Log::checkpoint`].
+    pub(crate) fn repair_indexes(&mut self) -> Result<(), LogError> {
         self.check_alive()?;
-        let repaired = self.rebuild_suspect_indexes().and_then(|()| self.save_times());
-        let outcome = repaired.and_then(|()| self.write_checkpoint(false));
+        let outcome = self.rebuild_suspect_indexes().and_then(|()| self.save_times());
         self.poison_unless_full(outcome)
     }
 
@@ -298,7 +312,7 @@ impl Log {
         let _ = self.sync()?; // nobody waits for an acknowledgement any more
         self.drop_spare()?;
         self.save_times()?;
-        self.write_checkpoint(true)
+        self.write_final_checkpoint()
     }
 
     pub(super) fn identity(&self) -> u32 {
@@ -306,19 +320,12 @@ impl Log {
     }
 
     pub(super) fn check_alive(&self) -> Result<(), LogError> {
-        match &self.poison_reason {
-            None => Ok(()),
-            Some(cause) => Err(LogError::Poisoned { cause: cause.clone() }),
-        }
+        self.health.check()
     }
 
     /// Marks the log as failed because of `error`, so that it rejects all further writes. Returns `error` unchanged.
     pub(super) fn poison(&mut self, error: LogError) -> LogError {
-        let cause = match std::error::Error::source(&error) {
-            Some(source) => format!("{error}: {source}"),
-            None => error.to_string(),
-        };
-        self.poison_reason.get_or_insert(cause);
+        self.health.poison(&error);
         error
     }
 
@@ -528,42 +535,10 @@ impl Log {
     /// Syncs the active segment's data file and advances the durable position.
     pub(super) fn sync_active(&mut self) -> Result<(), LogError> {
         let mark = self.active.mark();
-        let segment = &self.active.segment;
-        self.active.store.sync_data().map_err(|source| sync_failed(&segment.path, source))?;
+        self.health.sync_store(self.active.store.as_ref(), &self.active.segment.path)?;
         self.durable = mark;
         self.active.has_unsynced_truncation = false;
         self.journal_membership.iter_mut().for_each(PerLogJournalHandle::segment_synced);
-        Ok(())
-    }
-
-    /// Records in the checkpoint file the position up to which the log is durable.
-    pub(super) fn write_checkpoint(&mut self, clean: bool) -> Result<(), LogError> {
-        let segment = &self.active.segment;
-        let same = self.durable.base == segment.base;
-        if same {
-            // Recovery can start at the checkpoint's position only if the index up to there is on disk.
-            let index = &self.active.index;
-            index.flush().map_err(|source| self.io_error("write", &index.path, source))?;
-            index.sync().map_err(|source| sync_failed(&index.path, source))?;
-        }
-        let relative_end = self.durable.next.0.saturating_sub(segment.base.0);
-        let times =
-            if same { segment.time_index().map(|times| times.encode(relative_end)) } else { None };
-        let checkpoint = LogRecoveryCheckpoint {
-            mark: self.durable,
-            log_start: self.log_start(),
-            first_index: self.first_index(),
-            previous_term: self.previous_term,
-            segment_created_at: self.active.created_at,
-            identity: self.identity(),
-            clean,
-            is_resetting: false,
-            time_index: times.unwrap_or_default(),
-        };
-        if checkpoint != self.persisted {
-            checkpoint.write(self.disk.as_ref(), &self.directory)?;
-            self.persisted = checkpoint;
-        }
         Ok(())
     }
 

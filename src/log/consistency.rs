@@ -68,7 +68,9 @@ impl Log {
             self.last_term,
             last_run.map_or(found.previous_term, |(_, term)| *term),
         )?;
-        if let Some(checkpoint) = &found.checkpoint {
+        if let Some(checkpoint) = &found.checkpoint
+            && self.pending_checkpoint.as_ref().is_none_or(|pending| pending.content != *checkpoint)
+        {
             expect_equal("the checkpoint", &self.persisted, checkpoint)?;
         }
 

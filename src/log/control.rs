@@ -30,6 +30,12 @@ pub(crate) enum InjectedLogBug {
     CutsNotCounted,
     /// A reopened log uses the journal at once, although a truncation from before the restart may still be unsynced.
     IgnoreRemains,
+    /// A background sync counts for the entries that were appended after it began.
+    SyncCoversLaterAppends,
+    /// A background sync counts although the log was truncated or reset after it began.
+    SyncOutlivesCut,
+    /// A background checkpoint is written although entries were removed after it began.
+    CheckpointNotCancelled,
 }
 
 #[cfg(test)]
@@ -66,7 +72,8 @@ mod injected {
 #[cfg(test)]
 mod tests {
     /// The source code of the tests that inject bugs to prove that their checks detect them.
-    const CONTROLS: [&str; 4] = [
+    const CONTROLS: [&str; 5] = [
+        include_str!("tests/background.rs"),
         include_str!("tests/damage.rs"),
         include_str!("tests/faults.rs"),
         include_str!("tests/journal.rs"),

@@ -49,7 +49,9 @@ pub mod producers;
 pub mod scrub;
 pub mod stable;
 
+mod background;
 mod buffer;
+mod cancellable_write;
 mod checkpoint;
 mod chunk;
 mod commit_log;
@@ -61,6 +63,7 @@ mod entries;
 mod entry;
 mod error;
 mod frame_part;
+mod health;
 mod idle;
 mod index;
 mod local;
@@ -82,6 +85,8 @@ mod trim;
 mod view;
 mod zeros;
 
+pub(crate) use background::{SegmentSync, SyncedPosition};
+pub(crate) use cancellable_write::CancellableWrite;
 pub use commit_log::Log;
 pub use duramen_model::batch;
 pub(crate) use early_roll::{

@@ -32,6 +32,10 @@ impl Log {
     /// - [`LogError::DiskFull`]: nothing was dropped. Other errors poison the log.
     pub fn reset(&mut self, start: ResetTo) -> Result<(), LogError> {
         self.check_alive()?;
+        self.cancel_checkpoint()?;
+        if let Some(write) = self.table_write.upgrade() {
+            write.cancel();
+        }
         self.record_truncation()?;
         let ResetTo { index, term, offset } = start;
         let since = self.clock.wall();

@@ -89,7 +89,7 @@ impl Log {
         ignore_disk_full(store.set_len(extent.bytes))
             .map_err(|source| write_failed("trim", &old.path, source))?;
         self.write_times(old)?;
-        store.sync_data().map_err(|source| sync_failed(&old.path, source))
+        self.health.sync_store(store.as_ref(), &old.path)
     }
 
     /// Saves the time indexes that were rebuilt in memory, so that they need not be rebuilt again after a restart.

@@ -292,6 +292,7 @@ impl Log {
         };
         let Some(newest_gone) = gone.last() else { return Ok(removed) };
         removed.previous_term = locate(newest_gone, newest_gone.last_index())?.1.term;
+        self.cancel_checkpoint()?;
         let mut checkpoint = self.persisted.clone();
         checkpoint.log_start = rest[0].base;
         checkpoint.first_index = rest[0].first_index;
@@ -365,6 +366,7 @@ impl Log {
 
     /// Durably removes all entries after `index`, which must not be beyond the log's last entry.
     pub(super) fn cut_after(&mut self, index: RaftIndex) -> Result<(), LogError> {
+        self.cancel_checkpoint()?;
         let segments = self.view.segments.load_full();
         let next = index.next();
         let behind = segments.partition_point(|segment| segment.first_index <= next);
@@ -421,7 +423,7 @@ impl Log {
             store
                 .set_len(end_bytes)
                 .map_err(|source| write_failed("cut", &segment.path, source))?;
-            store.sync_data().map_err(|source| sync_failed(&segment.path, source))?;
+            self.health.sync_store(store.as_ref(), &segment.path)?;
         }
         self.active = active;
         self.durable = mark;

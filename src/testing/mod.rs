@@ -48,6 +48,8 @@ mod switchable_disk;
 mod wait;
 
 #[cfg(test)]
+mod checkpoint_tests;
+#[cfg(test)]
 mod join_tests;
 #[cfg(test)]
 mod retention_tests;

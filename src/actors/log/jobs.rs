@@ -5,9 +5,9 @@ use super::history::{ColdFileCopyTask, ColdFileListChangeRequest, HistoryTaskDep
 use super::plan::CounterIncrementGuard;
 use super::{Append, LogConfig, timers};
 use crate::actors::raft::LogReady;
-use crate::history::{LogHousekeepingOutcome, LogHousekeepingPlan};
+use crate::history::{FollowerProgressTracker, LogHousekeepingOutcome, LogHousekeepingPlan};
 use crate::log::producers::ProducerTable;
-use crate::log::{Entry, EntryPayload};
+use crate::log::{Entry, EntryPayload, SyncedPosition};
 use actix::Message;
 use duramen_model::{Disposition, RaftIndex};
 use duramen_observe::{
@@ -24,15 +24,19 @@ use tokio::runtime::Handle;
 pub(crate) enum LogJob {
     Append(Append),
     Wait(Duration),
-    /// Sync the open segment, so that the journal can drop its copies of this log's entries.
+    /// Start a sync of the open segment, so that the journal can drop its copies of this log's entries.
     Sync,
+    /// Adopt the result of a background sync.
+    FinishSync(SyncedPosition),
     AwaitSpace {
         needed_bytes: u64,
     },
     /// Switch to new settings of the topic.
     Configure(Arc<LogConfig>),
-    /// Run housekeeping, after saving the producer table if one is given.
-    RunRetention(Option<(RaftIndex, ProducerTable)>, LogHousekeepingPlan),
+    /// Start a checkpoint, which also saves the producer table if one is given.
+    Checkpoint(Option<(RaftIndex, ProducerTable)>, FollowerProgressTracker),
+    /// Run the rest of housekeeping, after the checkpoint has ended.
+    RunRetention(LogHousekeepingPlan),
     /// Add the file that a compaction run has written to the list of cold files.
     SwitchCold(ColdFileListChangeRequest),
     /// Copy the leader's cold files, using the given tokio runtime.
@@ -45,6 +49,10 @@ pub(crate) enum LogJob {
 pub(crate) enum Report {
     /// The log is open.
     Recovered(Box<LogReady>, Arc<HistoryTaskDeps>),
+    /// A background sync of the segment has succeeded.
+    SegmentSynced(SyncedPosition),
+    /// The checkpoint with which housekeeping begins has ended.
+    CheckpointDone(FollowerProgressTracker),
     /// Housekeeping is done.
     RetentionDone(RetentionDone, LogHousekeepingOutcome),
     /// A compaction run has written a file, and waits for the file to be added to the list of cold files.
@@ -71,6 +79,8 @@ impl fmt::Debug for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Recovered(ready, _) => write!(f, "Recovered(next offset {})", ready.next_offset),
+            Self::SegmentSynced(_) => f.write_str("SegmentSynced"),
+            Self::CheckpointDone(_) => f.write_str("CheckpointDone"),
             Self::RetentionDone(done, _) => done.fmt(f),
             Self::ColdFileWritten(_) => f.write_str("ColdFileWritten"),
             Self::Failed { reason, .. } => write!(f, "Failed({reason})"),
@@ -88,9 +98,11 @@ impl LogJob {
             Self::Append(_) => "Write",
             Self::Wait(_) => "Wait",
             Self::Sync => "Sync",
+            Self::FinishSync(_) => "FinishSync",
             Self::AwaitSpace { .. } => "AwaitSpace",
             Self::Configure(_) => "Configure",
-            Self::RunRetention(..) => "Tend",
+            Self::Checkpoint(..) => "Checkpoint",
+            Self::RunRetention(_) => "Tend",
             Self::SwitchCold(_) => "SwitchCold",
             Self::CopyCold(..) => "CopyCold",
         }
@@ -145,8 +157,12 @@ impl QueuedLogJob {
         let name = job.name();
         let show = || match &job {
             LogJob::Append(append) => format!("{append:?}"),
-            LogJob::RunRetention(producers, _) => format!("{name}({producers:?})"),
-            LogJob::Configure(_) | LogJob::SwitchCold(_) | LogJob::CopyCold(..) => name.to_owned(),
+            LogJob::Checkpoint(producers, _) => format!("{name}({producers:?})"),
+            LogJob::FinishSync(_)
+            | LogJob::RunRetention(_)
+            | LogJob::Configure(_)
+            | LogJob::SwitchCold(_)
+            | LogJob::CopyCold(..) => name.to_owned(),
             job => format!("{job:?}"),
         };
         let handled = recorder.begin_work(&stamp, name, job.load(), show);
@@ -174,7 +190,14 @@ impl QueuedLogJob {
 
     /// Whether this job always blocks on the disk.
     pub fn always_blocks(&self) -> bool {
-        !matches!(self.job, LogJob::Append(_) | LogJob::Wait(_) | LogJob::AwaitSpace { .. })
+        !matches!(
+            self.job,
+            LogJob::Append(_)
+                | LogJob::Wait(_)
+                | LogJob::Sync
+                | LogJob::FinishSync(_)
+                | LogJob::AwaitSpace { .. }
+        )
     }
 }
 

@@ -4,6 +4,8 @@
 
 mod append;
 mod background;
+mod background_queue;
+mod checkpoint;
 mod config;
 mod excess;
 mod flush_metrics;
@@ -143,7 +145,7 @@ pub struct AwaitSpace {
 #[rtype(result = "()")]
 pub(crate) struct SyncSegment;
 
-/// A request to run housekeeping: adopt new settings, apply retention and write a checkpoint.
+/// A request to run housekeeping: adopt new settings, write a checkpoint and apply retention.
 #[derive(Message)]
 #[rtype(result = "()")]
 pub struct RunRetention;
@@ -166,6 +168,8 @@ pub struct LogActor {
     jobs: Option<LogJobSender>,
     raft: AttachedRaftAddr,
     ready: Option<Box<LogReady>>,
+    /// A segment sync that the journal has requested is in progress.
+    is_syncing: bool,
     /// Housekeeping is in progress.
     is_retaining: bool,
     /// Whether another housekeeping run must start as soon as possible. A request that arrives during a run sets this,
@@ -201,6 +205,7 @@ impl LogActor {
             jobs: Some(jobs),
             raft,
             ready: None,
+            is_syncing: false,
             is_retaining: false,
             is_retention_due: false,
             bytes_since_housekeeping: 0,
@@ -367,8 +372,9 @@ impl Handler<SyncSegment> for LogActor {
     type Result = ();
 
     fn handle(&mut self, _: SyncSegment, _: &mut Self::Context) {
-        if let Some(jobs) = &self.jobs {
-            jobs.send_once(LogJob::Sync);
+        // If the running sync leaves entries in the journal, the journal repeats its request.
+        if !std::mem::replace(&mut self.is_syncing, true) {
+            self.send(LogJob::Sync);
         }
     }
 }
@@ -387,8 +393,7 @@ impl Handler<SaveAndRetain> for LogActor {
 
     fn handle(&mut self, message: SaveAndRetain, context: &mut Self::Context) {
         self.adopt_config(context);
-        let plan = self.plan_housekeeping(&message.followers, context);
-        self.send(LogJob::RunRetention(message.producers, plan));
+        self.send(LogJob::Checkpoint(message.producers, message.followers));
     }
 }
 
@@ -404,6 +409,16 @@ impl Handler<Report> for LogActor {
                     Some(raft) => self.serve(&raft, *ready),
                     None => self.ready = Some(ready),
                 }
+            }
+            Report::SegmentSynced(synced) => {
+                self.is_syncing = false;
+                self.send(LogJob::FinishSync(synced));
+            }
+            Report::CheckpointDone(followers) => {
+                // Plan only now, because a snapshot or a copy of cold files may have begun during the checkpoint.
+                self.adopt_config(context);
+                let plan = self.plan_housekeeping(&followers, context);
+                self.send(LogJob::RunRetention(plan));
             }
             Report::RetentionDone(done, found) => {
                 self.step(Event::Housekept(found), context);

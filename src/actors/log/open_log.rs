@@ -2,11 +2,13 @@
 //!
 //! Only one thread of the pool ([`super::IoPool`]) owns the log at a time, and executes its jobs in order. While no
 //! thread owns the log, it is either *parked* in its job queue or waiting for the journal's next sync round.
+//! Checkpoints run beside the jobs, on another thread (`checkpoint.rs`).
 //!
 //! Every disk write is made while holding the log's write fence. A restarted actor invalidates the old fence token, so
 //! a hung thread of the previous incarnation can no longer write.
 
 use super::append::AppendAwaitingJournalSync;
+use super::checkpoint::CheckpointProgress;
 use super::config::LogConfig;
 use super::history::HistoryTaskDeps;
 use super::idle::IdleLogAction;
@@ -49,6 +51,7 @@ pub(crate) struct OpenLogWithJobState {
     pub cold: Arc<HistoryTaskDeps>,
     /// The content of the vote file.
     pub(super) saved_hard_state: Option<HardState>,
+    pub(super) checkpoint: CheckpointProgress,
     /// Loaded by housekeeping.
     pub closing_times: Option<Arc<ClosingTimes>>,
     /// The pending request for the offset from which `closing_times` apply.
@@ -243,6 +246,7 @@ impl OpenLogWithJobState {
             log,
             cold,
             saved_hard_state: hard_state,
+            checkpoint: CheckpointProgress::default(),
             closing_times: None,
             confirmed_end: None,
             staged: None,
@@ -278,7 +282,8 @@ impl OpenLogWithJobState {
             LogJob::Append(append) => self.append(append, queued_at, pending_guard, slot)?,
             LogJob::Wait(_) if is_overtaken => {}
             LogJob::Wait(_) => self.worker.reports.to_raft(WaitOver),
-            LogJob::Sync => self.sync_segment()?,
+            LogJob::Sync => self.begin_segment_sync(),
+            LogJob::FinishSync(synced) => self.log.finish_sync(&synced),
             LogJob::AwaitSpace { needed_bytes } => {
                 // Wait for at least as much space as the rejected append needed, or the next append would find the disk
                 // full again.
@@ -291,7 +296,10 @@ impl OpenLogWithJobState {
                 self.plan.published.set_space_wait(wait);
             }
             LogJob::Configure(config) => self.configure(config)?,
-            LogJob::RunRetention(producers, plan) => self.run_retention(producers, &plan)?,
+            LogJob::Checkpoint(producers, followers) => {
+                self.begin_checkpoint(producers, followers)?
+            }
+            LogJob::RunRetention(plan) => self.run_retention(&plan)?,
             LogJob::SwitchCold(written) => self.switch_cold(&written)?,
             LogJob::CopyCold(task, runtime) => drop(runtime.spawn(task.run())),
         }

@@ -4,6 +4,7 @@
 //! [`IoPoolScheduler`] decides what each thread does.
 
 use super::background::Background;
+use super::background_queue::{BackgroundQueue, BackgroundTask};
 use super::opening::LogOpeningTask;
 use super::queue::LogJobQueue;
 use super::rounds::{JournalGroupCommitter, JournalHost, LogAwaitingJournalSync};
@@ -28,6 +29,7 @@ pub struct IoPool {
     state: Mutex<PoolState>,
     files: Arc<OpenFiles>,
     background: Arc<Background>,
+    background_queue: Mutex<BackgroundQueue>,
     pub(super) timers: Arc<SharedLogTimer>,
     pub(super) rounds: JournalGroupCommitter,
 }
@@ -40,6 +42,8 @@ pub(super) enum IoTask {
         queue: Arc<LogJobQueue>,
         priority: IoTaskPriority,
     },
+    /// Run the tasks in the [`BackgroundQueue`] until it is empty.
+    Background,
 }
 
 impl IoTask {
@@ -48,7 +52,7 @@ impl IoTask {
             Self::Open(opening) if opening.is_urgent() => IoTaskPriority::Controller,
             Self::Run { queue, .. } if queue.is_urgent => IoTaskPriority::Controller,
             Self::Run { priority, .. } => *priority,
-            Self::Open(_) => IoTaskPriority::Other,
+            Self::Open(_) | Self::Background => IoTaskPriority::Other,
         }
     }
 }
@@ -107,11 +111,12 @@ impl IoPool {
     /// Creates a pool. It uses `files` to postpone opening logs while the process is at its open file limit.
     /// Appends of at least `bypass_bytes` do not use the journal.
     pub fn new(files: Arc<OpenFiles>, journal: Arc<Journal>, bypass_bytes: u64) -> Self {
-        let (state, background, timers) = Default::default();
+        let (state, background, background_queue, timers) = Default::default();
         Self {
             state,
             files,
             background,
+            background_queue,
             timers,
             rounds: JournalGroupCommitter::new(journal, bypass_bytes),
         }
@@ -165,6 +170,15 @@ impl IoPool {
         match state.submit(priority, task, now) {
             WorkerWakeupAction::Wake(thread) => Ok(PendingWakeup(Some(thread))),
             action => self.act(state, action).map(|()| PendingWakeup::default()),
+        }
+    }
+
+    /// Queues work that runs beside a log's jobs. Only a thread of the pool calls this.
+    pub(super) fn submit_background(self: &Arc<Self>, task: BackgroundTask, is_urgent: bool) {
+        let needs_thread = self.background_queue.lock().push(task, is_urgent);
+        if needs_thread {
+            // Submitting fails only if the pool has no thread at all.
+            let _ = self.submit(IoTask::Background);
         }
     }
 
@@ -227,6 +241,12 @@ impl IoPool {
                 }
                 IoTaskOrJournalSync::Task(IoTask::Run { queue, priority }) => {
                     queue.run(priority, &mut slot)
+                }
+                IoTaskOrJournalSync::Task(IoTask::Background) => {
+                    slot.may_block();
+                    for task in std::iter::from_fn(|| self.background_queue.lock().pop()) {
+                        task();
+                    }
                 }
                 IoTaskOrJournalSync::Round(logs) => {
                     self.rounds.sync(&logs, &self.background);

@@ -201,13 +201,6 @@ impl LogJobSender {
         self.send(job);
     }
 
-    /// Queues a job, unless one of its kind is queued.
-    pub fn send_once(&self, job: LogJob) {
-        if !self.queue.state.lock().jobs.iter().any(|queued| queued.is_same_kind(&job)) {
-            self.send(job);
-        }
-    }
-
     /// Queues a job. A sleeping pool starts on it when the result is dropped.
     pub fn send(&self, job: LogJob) -> PendingWakeup {
         let is_counted = self.may_share_syncs && job.has_records();

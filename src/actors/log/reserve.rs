@@ -4,15 +4,10 @@
 //! and after a restart a Raft group learns what is committed only by electing a leader.
 
 use super::open_log::OpenLogWithJobState;
-use crate::log::producers::ProducerTable;
-use crate::log::{Appended, Entry, EntryPayload, LogError, Priority, stable};
+use super::saved_state::save_hard_state;
+use crate::log::{Appended, Entry, EntryPayload, LogError, Priority};
 use crate::partition::published::Phase;
-use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState};
-use duramen_model::RaftIndex;
-use std::sync::Arc;
-
-/// The disk space that the file of an empty producer table takes.
-const TABLE_OVERHEAD_BYTES: u64 = 4096;
+use crate::raft::HardState;
 
 impl OpenLogWithJobState {
     /// Appends entries. If the disk is full, retries with the disk reserve for entries that are needed to commit or to
@@ -37,10 +32,8 @@ impl OpenLogWithJobState {
     /// Replaces the file that holds the replica's term and vote. This may use the disk reserve, because the extra space
     /// is needed only until the new file has replaced the old one.
     pub fn write_hard_state(&mut self, state: HardState) -> Result<(), LogError> {
-        let path = self.plan.directory.join(HARD_STATE_FILE);
-        let disk = self.plan.disk.as_ref();
-        let content = state.encode();
-        let write = || stable::write(disk, &path, HARD_STATE_MAGIC, HARD_STATE_VERSION, &content);
+        self.checkpoint.cancel_commit_write();
+        let write = || save_hard_state(&self.plan, &state);
         match write() {
             Err(error) if error.is_disk_full() => {
                 self.log.space().using_ballast(self.priority_of_commits(), write)?;
@@ -49,24 +42,6 @@ impl OpenLogWithJobState {
         }
         self.saved_hard_state = Some(state);
         Ok(())
-    }
-
-    /// Saves the producer table, and returns whether it did so. When the disk reserve runs low, the table is saved only
-    /// if the log is about to free space by removing records.
-    pub fn save_producers_if_room(
-        &mut self,
-        upto: RaftIndex,
-        table: &ProducerTable,
-    ) -> Result<bool, LogError> {
-        let space = Arc::clone(self.log.space());
-        let priority = if self.can_free_space() { Priority::Freeing } else { Priority::Upkeep };
-        // A large table has megabytes. Its file is smaller than its memory.
-        let bytes = table.memory_bytes() as u64 + TABLE_OVERHEAD_BYTES;
-        let claim = (priority == Priority::Upkeep).then(|| space.claim(bytes, priority));
-        if matches!(&claim, Some(Err(error)) if error.is_disk_full()) {
-            return Ok(false);
-        }
-        space.using_ballast(priority, || self.save_producers(upto, table)).map(|()| true)
     }
 
     /// Returns the priority with which votes, Raft's own entries and transaction markers may use the disk reserve. A
@@ -81,7 +56,7 @@ impl OpenLogWithJobState {
     }
 
     /// Returns whether housekeeping would remove any records once the whole log is committed. May block on the disk.
-    fn can_free_space(&self) -> bool {
+    pub(super) fn can_free_space(&self) -> bool {
         let published = &self.plan.published;
         published.needed_from().max(published.deleted_before()) > self.log.view().start()
             || self.plan.excess().is_some()

@@ -1,4 +1,5 @@
-//! Housekeeping of an open log, which saves the producer table, removes old records and writes a checkpoint.
+//! The second half of a housekeeping run, which removes old records. It follows a checkpoint, because the producer
+//! table cannot be rebuilt from records that have been removed.
 
 use super::background::Work;
 use super::jobs::{Report, RetentionDone};
@@ -7,11 +8,9 @@ use super::worker::LogWorkerFailure;
 use crate::actors::inspection::inspect_log;
 use crate::history::{LogHousekeepingOutcome, LogHousekeepingPlan, RecordRemovalConstraints};
 use crate::log::cold::ColdList;
-use crate::log::producers::ProducerTable;
 use crate::log::{LogError, Priority, Removed, RetentionInputs};
-use crate::raft::HardState;
 use duramen_metadata::{coverage_point, knob};
-use duramen_model::{Disposition, Offset, RaftIndex, with_causes};
+use duramen_model::{Disposition, Offset, with_causes};
 use duramen_observe::Wait;
 use slog::{info, warn};
 
@@ -20,22 +19,12 @@ use slog::{info, warn};
 const UNNEEDED_RECORDS_MIN: u64 = 1_000;
 
 impl OpenLogWithJobState {
-    pub fn run_retention(
-        &mut self,
-        producers: Option<(RaftIndex, ProducerTable)>,
-        plan: &LogHousekeepingPlan,
-    ) -> Result<(), LogWorkerFailure> {
+    pub fn run_retention(&mut self, plan: &LogHousekeepingPlan) -> Result<(), LogWorkerFailure> {
         let fence = self.fence.clone();
         let _fenced = fence.enter()?;
         let _running = self.plan.begin_background_work(Work::Checkpoint);
         self.set_wait_reason(Wait::Tend);
-        // Save the producer table first, because it cannot be rebuilt from records that retention has removed.
-        let mut is_table_unsaved = false;
-        if let Some((upto, table)) = producers {
-            let saved = self.save_producers_if_room(upto, &table);
-            let saved = self.unless_fatal(saved, "failed to save the producer table")?;
-            is_table_unsaved = saved != Some(true);
-        }
+        let is_table_unsaved = self.finish_checkpoint()?;
         if plan.discards_copies {
             let discarded = self.cold.store.discard_copies(&ColdList::default());
             self.unless_fatal(discarded, "copies of cold files stay on disk")?;
@@ -49,16 +38,10 @@ impl OpenLogWithJobState {
         } else {
             done.is_held_by_backup = true;
         }
-        if self.log.needs_journal() {
-            inspect_log(&self.log);
-            // Sync entries that are durable only in the journal, because a checkpoint covers only synced segments.
-            self.log.release_copies()?;
-        }
         if self.log.space().has_room(Priority::Upkeep) {
-            let written = self.log.checkpoint();
-            self.unless_fatal(written, "no checkpoint written")?;
-            let saved = self.save_commit_index();
-            self.unless_fatal(saved, "the commit index was not saved")?;
+            // Retention may have rebuilt time indexes.
+            let repaired = self.log.repair_indexes();
+            self.unless_fatal(repaired, "indexes were not repaired")?;
         }
         if !done.is_held_by_backup {
             self.prepare_compaction(plan, &mut done)?;
@@ -81,7 +64,7 @@ impl OpenLogWithJobState {
         let (inputs, granted) = self.retention_inputs(removal);
         let published = &self.plan.published;
         let committed = published.removable();
-        self.log.keep_after(published.removable_index());
+        self.log.keep_after(self.removable_index());
         let needed_from = published.needed_from();
         let deleted = published.deleted_before();
         let mut wanted = None;
@@ -144,20 +127,6 @@ impl OpenLogWithJobState {
         let granted = removal.uploaded_before.or(approval.map(|approval| approval.before));
         // A newer configuration may have raised the limits. Housekeeping runs again once the log has adopted it.
         (inputs, granted.filter(|_| self.plan.is_newest(&self.config)).unwrap_or_default())
-    }
-
-    /// Raises the commit index in the vote file, so that the replica can serve its records after a restart without a
-    /// majority. The published index covers only entries that this log has written.
-    fn save_commit_index(&mut self) -> Result<(), LogError> {
-        let commit = self.plan.published.committed_index();
-        match &self.saved_hard_state {
-            Some(saved)
-                if commit > saved.commit && !saved.membership.is_only_voter(self.plan.me) =>
-            {
-                self.write_hard_state(HardState { commit, ..saved.clone() })
-            }
-            _ => Ok(()),
-        }
     }
 
     /// Removes the segments that exceed the retention limits and end at or before `granted`. Sets `wanted` to the offset

@@ -1,4 +1,4 @@
-//! Reads the state that a replica saves beside its log: its vote, and the table of producers.
+//! The state that a replica saves beside its log: its vote, and the table of producers.
 
 use super::plan::LogPlan;
 use super::worker::LogWorkerFailure;
@@ -79,4 +79,10 @@ pub(super) fn read_hard_state(plan: &LogPlan) -> Result<Option<HardState>, LogWo
             })
         }
     }
+}
+
+/// Replaces the file that holds the replica's Raft term and vote. Blocks until the change is durable.
+pub(super) fn save_hard_state(plan: &LogPlan, state: &HardState) -> Result<(), LogError> {
+    let path = plan.directory.join(HARD_STATE_FILE);
+    stable::write(plan.disk.as_ref(), &path, HARD_STATE_MAGIC, HARD_STATE_VERSION, &state.encode())
 }

@@ -1,9 +1,9 @@
 //! The parts of `OpenLogWithJobState` that handle partitions with transactions.
 
 use super::open_log::OpenLogWithJobState;
-use crate::log::producers::{self, ProducerTable};
-use crate::log::{Entry, EntryPayload, LogError};
-use duramen_model::{Durability, Offset, RaftIndex};
+use crate::log::producers::ProducerTable;
+use crate::log::{Entry, EntryPayload};
+use duramen_model::{Durability, Offset};
 
 impl OpenLogWithJobState {
     /// Returns the durability that these entries require. Transactional entries are always fsynced, because a power cut
@@ -28,22 +28,5 @@ impl OpenLogWithJobState {
         if table.has_transactions() {
             published.publish(table.transaction_view());
         }
-    }
-
-    /// Saves the producer table, which covers the entries up to `upto`.
-    pub fn save_producers(
-        &mut self,
-        upto: RaftIndex,
-        table: &ProducerTable,
-    ) -> Result<(), LogError> {
-        if table.has_transactions() {
-            // Sync the log first, so that after a power cut the saved table cannot cover entries that the log lost.
-            let _synced = self.log.sync()?;
-        }
-        producers::save(self.plan.disk.as_ref(), &self.plan.directory, upto, table)?;
-        if let Some(end) = self.log.view().load_end_of(upto) {
-            self.plan.published.transactions().set_saved_end(end);
-        }
-        Ok(())
     }
 }

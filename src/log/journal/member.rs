@@ -39,6 +39,22 @@ impl PerLogJournalHandle {
         }
     }
 
+    /// Like [`PerLogJournalHandle::segment_synced`], but the journal keeps the entries after `durable`. `since_bytes`
+    /// is the journal's position when the sync began.
+    pub fn segment_synced_upto(&mut self, durable: RaftIndex, since_bytes: u64) {
+        if self.staged.as_ref().is_some_and(|(last, _)| *last > durable) {
+            self.journal.release_upto(self.key, durable, since_bytes);
+        } else {
+            self.staged = None;
+            self.journal.release(self.key);
+        }
+    }
+
+    /// Returns the number of bytes that the journal has written since start-up.
+    pub fn journal_position(&self) -> u64 {
+        self.journal.state.lock().pins.written_bytes()
+    }
+
     /// Returns the index of the last entry copied to the journal, or `None` if the journal has not synced it yet or the
     /// segment has been synced since.
     fn last_durable_index(&self) -> Option<RaftIndex> {

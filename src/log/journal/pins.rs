@@ -1,6 +1,7 @@
 //! Tracks which logs need which of the journal's files, and when each log should sync its segment. Does no I/O.
 
-use super::LogKey;
+use super::ages::slots_in;
+use super::{FILES_MAX, LogKey};
 use duramen_metadata::injected;
 use duramen_model::RaftIndex;
 use std::collections::{BTreeSet, HashMap};
@@ -25,6 +26,8 @@ struct JournalFilePin {
     due_at_bytes: u64,
     /// The index of the log's last entry in the journal.
     last: RaftIndex,
+    /// For each file in `slots`, an upper bound on the indexes of the log's entries in that file.
+    last_by_slot: [RaftIndex; FILES_MAX],
 }
 
 /// The logs that have entries which are durable only in the journal. They pin the files that hold those entries.
@@ -42,16 +45,15 @@ impl JournalFilePins {
     /// the entries are staged but not yet written to a file.
     pub fn add(&mut self, key: LogKey, last: RaftIndex, slots: u8, journal_bytes: u64) {
         let pin = self.by_log.entry(key).or_insert_with(|| {
-            let spread = (key.group ^ self.written_bytes).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
-            let steps = STEPS * DUE_FROM_PERCENT / 100
-                + spread % (STEPS * (DUE_UPTO_PERCENT - DUE_FROM_PERCENT) / 100);
-            let step_bytes = (journal_bytes / STEPS).max(1);
-            let due_at_bytes = (self.written_bytes / step_bytes + steps) * step_bytes;
+            let due_at_bytes = due_position(key, self.written_bytes, journal_bytes);
             self.by_due.insert((due_at_bytes, key));
-            JournalFilePin { slots: 0, due_at_bytes, last }
+            JournalFilePin { slots: 0, due_at_bytes, last, last_by_slot: [last; FILES_MAX] }
         });
         pin.slots |= slots;
         pin.last = pin.last.max(last);
+        for slot in slots_in(slots) {
+            pin.last_by_slot[slot] = pin.last;
+        }
         self.check();
     }
 
@@ -60,6 +62,28 @@ impl JournalFilePins {
             self.by_due.remove(&(pin.due_at_bytes, key));
         }
         self.check();
+    }
+
+    /// Unpins the files in which a log has no entry after `durable`, and schedules the log's next sync. `since_bytes` is
+    /// the value of `written_bytes` before the remaining entries were written.
+    pub fn remove_upto(
+        &mut self,
+        key: LogKey,
+        durable: RaftIndex,
+        since_bytes: u64,
+        journal_bytes: u64,
+    ) {
+        let Some(pin) = self.by_log.get_mut(&key) else { return };
+        let needed = slots_in(pin.slots).filter(|slot| pin.last_by_slot[*slot] > durable);
+        pin.slots = needed.fold(0, |slots, slot| slots | 1 << slot);
+        self.by_due.remove(&(pin.due_at_bytes, key));
+        pin.due_at_bytes = due_position(key, since_bytes, journal_bytes);
+        self.by_due.insert((pin.due_at_bytes, key));
+        self.check();
+    }
+
+    pub fn written_bytes(&self) -> u64 {
+        self.written_bytes
     }
 
     /// Returns the bitmask of the journal files needed to restore a log whose last entry is `last`. Returns `None` if
@@ -120,4 +144,13 @@ impl JournalFilePins {
             ]
         });
     }
+}
+
+/// Returns the value of `written_bytes` at which a log should sync the entries that it has copied since `since_bytes`.
+fn due_position(key: LogKey, since_bytes: u64, journal_bytes: u64) -> u64 {
+    let spread = (key.group ^ since_bytes).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
+    let steps = STEPS * DUE_FROM_PERCENT / 100
+        + spread % (STEPS * (DUE_UPTO_PERCENT - DUE_FROM_PERCENT) / 100);
+    let step_bytes = (journal_bytes / STEPS).max(1);
+    (since_bytes / step_bytes + steps) * step_bytes
 }

@@ -401,6 +401,12 @@ impl Journal {
         state.contents.locations.remove(&key);
     }
 
+    /// Allows the journal to discard an open log's entries up to `durable`. The others were written after the position
+    /// `since_bytes`.
+    pub(super) fn release_upto(&self, key: LogKey, durable: RaftIndex, since_bytes: u64) {
+        self.state.lock().pins.remove_upto(key, durable, since_bytes, self.options.bytes_max);
+    }
+
     /// Locates the journal entries to replay into a log that is being opened and ends at index `last`. Also returns
     /// whether the log has staged entries since the node started. Returns `None` if the journal has no entry after
     /// `last`. Blocks on disk I/O.

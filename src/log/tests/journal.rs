@@ -318,6 +318,22 @@ fn a_log_that_is_not_open_keeps_its_copies_and_the_other_files_are_reused() {
 }
 
 #[test]
+fn a_background_sync_frees_only_the_files_without_later_entries() {
+    let mut machine = new_machine();
+    machine.round(&[0, 1]).unwrap();
+    // Log 1 always has an entry in the journal that its last sync has missed.
+    for _ in 0..8 {
+        let synced = machine.logs[&1].begin_sync().run().unwrap();
+        machine.round(&[0, 1]).unwrap();
+        machine.log(1).unwrap().finish_sync(&synced);
+        assert!(machine.logs[&1].needs_journal());
+    }
+    machine.logs.remove(&1);
+    (0..20).for_each(|_| machine.round(&[0, 2]).unwrap());
+    assert_eq!(machine.after_crash(0, CrashMode::Lost).map(drop), Ok(()));
+}
+
+#[test]
 fn after_any_failed_sync_nothing_acknowledged_is_lost() {
     let files = ["0.journal", "1.journal", "JOURNAL", "JOURNAL.tmp", "journal", "cuts.tmp"];
     let store = "log-0/00000000000000000000.store";

@@ -2,6 +2,7 @@
 //!
 //! Each kind of fault has a negative control: its check must fail when a bug is injected.
 
+mod background;
 mod basics;
 mod by_index;
 mod cold;

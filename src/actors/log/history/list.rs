@@ -82,7 +82,7 @@ impl OpenLogWithJobState {
             self.unless_fatal(closed, "an old segment stays open")?;
         }
         let view = self.cold.store.view();
-        self.log.keep_after(self.plan.published.removable_index());
+        self.log.keep_after(self.removable_index());
         self.log.truncate_before(if view.is_empty() {
             Offset(0)
         } else {

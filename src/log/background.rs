@@ -1,0 +1,201 @@
+//! Segment syncs and checkpoints that run on another thread while the log's writer continues to append.
+//!
+//! Each has three steps: the writer captures a position (`begin_*`), any thread does the disk I/O (`run`), and the writer
+//! adopts the result (`finish_*`). The result covers only the captured position.
+
+use super::cancellable_write::CancellableWrite;
+use super::checkpoint::{DurableLogPosition, LogRecoveryCheckpoint};
+use super::commit_log::{Log, sync_failed};
+use super::control::{InjectedLogBug, is_injected};
+use super::disk::{Disk, DiskFile};
+use super::error::LogError;
+use super::health::LogHealth;
+use super::index::SegmentIndex;
+use super::journal::PerLogJournalHandle;
+use super::segment::Segment;
+use duramen_metadata::coverage_point;
+use std::path::PathBuf;
+use std::sync::{Arc, Weak};
+
+/// A sync of the active segment that has yet to run.
+pub(crate) struct SegmentSync {
+    segment: Arc<Segment>,
+    mark: DurableLogPosition,
+    journal_position: u64,
+    /// The segment's data file, or `None` if it is already durable up to `mark`.
+    store: Option<Arc<dyn DiskFile>>,
+    health: Arc<LogHealth>,
+}
+
+/// Proof that a segment was synced up to a position.
+#[derive(Debug)]
+pub(crate) struct SyncedPosition {
+    segment: Weak<Segment>,
+    mark: DurableLogPosition,
+    journal_position: u64,
+}
+
+/// A checkpoint that has yet to be written.
+pub(crate) struct CheckpointWrite {
+    disk: Arc<dyn Disk>,
+    directory: PathBuf,
+    index: Arc<SegmentIndex>,
+    /// The new content of the checkpoint file, or `None` if it is unchanged.
+    content: Option<LogRecoveryCheckpoint>,
+    write: Arc<CancellableWrite>,
+}
+
+/// The writer's side of a [`CheckpointWrite`].
+#[derive(Debug)]
+pub(super) struct PendingCheckpoint {
+    pub content: LogRecoveryCheckpoint,
+    write: Arc<CancellableWrite>,
+}
+
+impl SegmentSync {
+    /// Blocks on disk I/O. A failure poisons the log.
+    pub fn run(self) -> Result<SyncedPosition, LogError> {
+        if let Some(store) = &self.store {
+            self.health.sync_store(store.as_ref(), &self.segment.path)?;
+        }
+        Ok(SyncedPosition {
+            segment: Arc::downgrade(&self.segment),
+            mark: self.mark,
+            journal_position: self.journal_position,
+        })
+    }
+}
+
+impl CheckpointWrite {
+    /// Blocks on disk I/O. [`Log::finish_checkpoint`] returns the outcome.
+    pub fn run(self) {
+        self.write.run(|| {
+            // Recovery can start at the checkpoint's position only if the index up to there is on disk.
+            self.index.sync().map_err(|source| sync_failed(&self.index.path, source))?;
+            match &self.content {
+                Some(content) => content.write(self.disk.as_ref(), &self.directory),
+                None => Ok(()),
+            }
+        });
+    }
+}
+
+impl Log {
+    /// Prepares a sync of the entries that have been written so far.
+    pub(crate) fn begin_sync(&self) -> SegmentSync {
+        let mark = self.active.mark();
+        SegmentSync {
+            segment: Arc::clone(&self.active.segment),
+            mark,
+            journal_position: self
+                .journal_membership
+                .as_ref()
+                .map_or(0, PerLogJournalHandle::journal_position),
+            store: (mark != self.durable).then(|| Arc::clone(&self.active.store)),
+            health: Arc::clone(&self.health),
+        }
+    }
+
+    /// Advances the durable position, and lets the journal drop its copies of the entries before it.
+    pub(crate) fn finish_sync(&mut self, synced: &SyncedPosition) {
+        // A truncation, a reset and a roll each replace the active `Segment`, and leave the whole log durable.
+        let is_current = std::ptr::eq(synced.segment.as_ptr(), Arc::as_ptr(&self.active.segment))
+            || is_injected(InjectedLogBug::SyncOutlivesCut);
+        if is_current && synced.mark.index > self.durable.index {
+            coverage_point!("log.appended-during-sync", synced.mark.index < self.last_index());
+            self.durable = synced.mark;
+        }
+        if is_injected(InjectedLogBug::SyncCoversLaterAppends) {
+            self.durable = self.active.mark();
+        }
+        if let Some(member) = &mut self.journal_membership {
+            member.segment_synced_upto(self.durable.index, synced.journal_position);
+        }
+    }
+
+    /// Prepares a checkpoint at the durable position, or at the position of `sync`. That sync must have just been
+    /// begun, and must run before the checkpoint does.
+    ///
+    /// # Errors
+    /// As [`Log::checkpoint`].
+    pub(crate) fn begin_checkpoint(
+        &mut self,
+        sync: Option<&SegmentSync>,
+    ) -> Result<CheckpointWrite, LogError> {
+        self.repair_indexes()?;
+        let outcome = self.capture_checkpoint(sync.map_or(self.durable, |sync| sync.mark), false);
+        self.poison_unless_full(outcome)
+    }
+
+    /// Adopts the pending checkpoint if it has been written, and cancels it otherwise. Blocks while it is being written.
+    ///
+    /// # Errors
+    /// As [`Log::checkpoint`].
+    pub(crate) fn finish_checkpoint(&mut self) -> Result<(), LogError> {
+        let Some(pending) = self.pending_checkpoint.take() else { return Ok(()) };
+        if self.poison_unless_full(pending.write.finish())? {
+            self.persisted = pending.content;
+        }
+        Ok(())
+    }
+
+    /// Prepares a write of the producer table. A reset cancels it, because it would overwrite the snapshot's table.
+    pub(crate) fn begin_table_write(&mut self) -> Arc<CancellableWrite> {
+        let write = CancellableWrite::new(self);
+        self.table_write = Arc::downgrade(&write);
+        write
+    }
+
+    /// Like [`Log::finish_checkpoint`], but tolerates a full disk. Call this before using `persisted`, writing the
+    /// checkpoint file, or removing entries.
+    pub(super) fn cancel_checkpoint(&mut self) -> Result<(), LogError> {
+        if is_injected(InjectedLogBug::CheckpointNotCancelled) {
+            return Ok(());
+        }
+        match self.finish_checkpoint() {
+            Err(error) if error.is_disk_full() => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    /// Writes the checkpoint that marks the log as closed cleanly. Blocks on disk I/O.
+    pub(super) fn write_final_checkpoint(&mut self) -> Result<(), LogError> {
+        self.capture_checkpoint(self.durable, true)?.run();
+        self.finish_checkpoint()
+    }
+
+    /// Prepares a checkpoint at `mark`, which lies in the active segment.
+    fn capture_checkpoint(
+        &mut self,
+        mark: DurableLogPosition,
+        clean: bool,
+    ) -> Result<CheckpointWrite, LogError> {
+        self.check_alive()?;
+        self.cancel_checkpoint()?;
+        let index = Arc::clone(&self.active.index);
+        index.flush().map_err(|source| self.io_error("write", &index.path, source))?;
+        let relative_end = mark.next.0 - mark.base.0;
+        let times = self.active.segment.time_index().map(|times| times.encode(relative_end));
+        let content = LogRecoveryCheckpoint {
+            mark,
+            log_start: self.log_start(),
+            first_index: self.first_index(),
+            previous_term: self.previous_term,
+            segment_created_at: self.active.created_at,
+            identity: self.identity(),
+            clean,
+            is_resetting: false,
+            time_index: times.unwrap_or_default(),
+        };
+        let write = CancellableWrite::new(self);
+        let checkpoint = CheckpointWrite {
+            disk: Arc::clone(&self.disk),
+            directory: self.directory.clone(),
+            index,
+            content: (content != self.persisted).then(|| content.clone()),
+            write: Arc::clone(&write),
+        };
+        self.pending_checkpoint = Some(Box::new(PendingCheckpoint { content, write }));
+        Ok(checkpoint)
+    }
+}

@@ -1,0 +1,129 @@
+//! Tests syncs and checkpoints between whose steps the log's writer continues.
+
+use super::harness::{data, open, small, store_path, value};
+use crate::log::control::{InjectedLogBug, with_injected};
+use crate::log::disk::SimDisk;
+use crate::log::disk::sim::{CrashMode, DiskCall, Fault};
+use crate::log::{Log, LogError, ResetTo};
+use duramen_model::{Offset, RaftIndex, Term};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+const SNAPSHOT: ResetTo = ResetTo { index: RaftIndex(50), term: Term(1), offset: Offset(100) };
+/// A truncation, a snapshot and retention.
+const REMOVALS: [fn(&mut Log); 3] = [
+    |log| log.truncate_after(RaftIndex(1)).unwrap(),
+    |log| log.reset(SNAPSHOT).unwrap(),
+    |log| assert_eq!(log.release(Offset(3)).unwrap().segments, 1),
+];
+
+fn append(log: &mut Log) -> Result<(), LogError> {
+    let index = log.last_index().0 + 1;
+    log.append(&[data(index, 1, &[value(index, 100)])]).map(drop)
+}
+
+fn log_with_three_unsynced_entries() -> (SimDisk, Log) {
+    let disk = SimDisk::new();
+    let (mut log, _) = open(&disk, &small()).unwrap();
+    (0..3).for_each(|_| append(&mut log).unwrap());
+    (disk, log)
+}
+
+/// Makes `change` after the sync of a checkpoint, before or after its file is written. Returns whether a power cut then
+/// leaves exactly the entries that the log counts as durable.
+fn survives_power_cut(change: fn(&mut Log), is_written_first: bool) -> bool {
+    let (disk, mut log) = log_with_three_unsynced_entries();
+    let sync = log.begin_sync();
+    let checkpoint = log.begin_checkpoint(Some(&sync)).unwrap();
+    let synced = sync.run().unwrap();
+    if is_written_first {
+        checkpoint.run();
+        change(&mut log);
+    } else {
+        change(&mut log);
+        checkpoint.run();
+    }
+    log.finish_sync(&synced);
+    log.finish_checkpoint().unwrap();
+    open(&disk.after_crash(0, CrashMode::Lost), &small()).is_ok_and(|(recovered, _)| {
+        recovered.log_start() == log.log_start() && recovered.last_index() == log.durable_index()
+    })
+}
+
+#[test]
+fn a_checkpoint_covers_only_the_position_before_its_syncs() {
+    let survives = || survives_power_cut(|log| append(log).unwrap(), false);
+    assert!(survives());
+    assert!(!with_injected(InjectedLogBug::SyncCoversLaterAppends, survives));
+}
+
+#[test]
+fn a_checkpoint_stays_valid_across_a_roll() {
+    assert!(survives_power_cut(|log| log.close_segment().unwrap(), false));
+}
+
+#[test]
+fn removing_entries_cancels_a_checkpoint() {
+    for removal in REMOVALS {
+        assert!(survives_power_cut(removal, true));
+        let survives = || survives_power_cut(removal, false);
+        assert!(survives());
+        assert!(!with_injected(InjectedLogBug::CheckpointNotCancelled, survives));
+    }
+}
+
+#[test]
+fn a_sync_does_not_count_for_entries_that_replaced_the_synced_ones() {
+    fn replace_entries(log: &mut Log) {
+        log.truncate_after(RaftIndex(1)).unwrap();
+        (0..2).for_each(|_| append(log).unwrap());
+    }
+    let survives = || survives_power_cut(replace_entries, false);
+    assert!(survives());
+    assert!(!with_injected(InjectedLogBug::SyncOutlivesCut, survives));
+}
+
+#[test]
+fn a_snapshot_cancels_the_write_of_an_older_producer_table() {
+    let (_disk, mut log) = log_with_three_unsynced_entries();
+    let write = log.begin_table_write();
+    log.reset(SNAPSHOT).unwrap();
+    write.run(|| Ok(()));
+    assert!(!write.finish().unwrap());
+}
+
+#[test]
+fn a_failed_background_sync_ends_the_writes_of_the_log() {
+    for file in [store_path(0), store_path(0).with_extension("index"), "checkpoint.tmp".into()] {
+        let (disk, mut log) = log_with_three_unsynced_entries();
+        let sync = log.begin_sync();
+        let checkpoint = log.begin_checkpoint(Some(&sync)).unwrap();
+        disk.fail(Fault::nth(DiskCall::Sync, 1).on(&file));
+        let _may_have_failed = sync.run();
+        checkpoint.run();
+        assert!(matches!(append(&mut log), Err(LogError::Poisoned { .. })), "{file:?}");
+        assert!(log.sync().is_err() && log.finish_checkpoint().is_err());
+        assert_eq!(disk.calls_on(DiskCall::Rename, "checkpoint.tmp"), 0);
+    }
+}
+
+#[test]
+fn no_sync_succeeds_beside_one_that_fails() {
+    let (disk, mut log) = log_with_three_unsynced_entries();
+    let (entered, has_entered) = std::sync::mpsc::channel();
+    let is_first = AtomicBool::new(true);
+    disk.set_sync_hook(Some(Arc::new(move |_| {
+        if is_first.swap(false, Ordering::SeqCst) {
+            entered.send(()).unwrap();
+            // The outcome must not depend on this delay, which only invites the other sync to overtake.
+            std::thread::sleep(Duration::from_millis(100));
+        }
+    })));
+    disk.fail(Fault::nth(DiskCall::Sync, 1));
+    let sync = log.begin_sync();
+    let background = std::thread::spawn(move || sync.run());
+    has_entered.recv().unwrap();
+    assert!(log.sync().is_err());
+    assert!(background.join().unwrap().is_err());
+}
