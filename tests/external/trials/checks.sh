@@ -53,6 +53,13 @@ check_costs() { # [ROW…]
   PYTHONPATH=$PYTHONPATH:$trials python3 -m costs "$duramen" "$load" "$baseline" "$@"
 }
 
+# Compares the failover time of busy, rarely written and idle partitions with an earlier build. Takes two minutes.
+check_failover() { # BEFORE [--rounds N]
+  python_tools
+  unset_duramen_variables
+  python $trials/failover.py "$duramen" "$@"
+}
+
 # Measures what idle partitions cost three nodes, and how fast they fail over. `--help` lists the arguments.
 check_idle() {
   python3 $trials/idle.py "$duramen" "$@"
