@@ -6,11 +6,14 @@ A load whose ratio of medians is too high is measured again, and fails the check
 """
 
 import json
+import shutil
 import statistics
 import subprocess
 import sys
 import tempfile
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 
 from compare import LOADS, ON_REQUEST, STEADY, nodes
@@ -20,15 +23,23 @@ ATTEMPTS_MAX = 2
 CLUSTERS = {"one-node": 1, "three-nodes": 3}
 # One interval between checkpoints. Only latencies need the steady loads' full length.
 STEADY_DURATION = "5s"
+REMOVAL_THREADS = 32
+
+
+@contextmanager
+def data_directory() -> Iterator[Path]:
+    """A temporary directory. Partitions are removed in parallel, since each file may wait for the disk's discard."""
+    with tempfile.TemporaryDirectory(dir=".") as name, ThreadPoolExecutor(REMOVAL_THREADS) as pool:
+        directory = Path(name).resolve()
+        yield directory
+        for partition in list(directory.glob("*/partitions/*/*")):
+            pool.submit(shutil.rmtree, partition)
 
 
 def measure(duramen: str, load: str, name: str, cluster: str) -> dict[str, float]:
     """Runs one load on new nodes."""
     flags = LOADS[name].replace(STEADY, f"{STEADY} -duration {STEADY_DURATION}")
-    with (
-        tempfile.TemporaryDirectory(dir=".") as directory,
-        nodes(duramen, Path(directory).resolve(), CLUSTERS[cluster]) as (where, _),
-    ):
+    with data_directory() as directory, nodes(duramen, directory, CLUSTERS[cluster]) as (where, _):
         figures: dict[str, float] = json.loads(subprocess.check_output([load, *where.split(), *flags.split()]))
     return figures
 
