@@ -22,6 +22,8 @@ const REPLAYED: &str = "duramen_journal_replayed_entries_total";
 const REUSED: &str = "duramen_journal_reused_files_total";
 /// One of this many cuts waits until a file of the journal was reused.
 const REUSE_EVERY: u32 = 4;
+/// One of this many cuts follows a checkpoint. The others come before the node's first round of housekeeping.
+const CHECKPOINT_EVERY: u32 = 5;
 /// So many more cuts are made while none has needed the journal. On a busy machine all logs may have just synced.
 const EXTRA_CUTS_MAX: u32 = 20;
 /// `EXT4_IOC_SHUTDOWN` with `EXT4_GOING_FLAGS_NOLOGFLUSH`, which ext4 took over from XFS.
@@ -60,7 +62,7 @@ pub fn play(directory: &Path, count: u32, seed: u64) -> Vec<String> {
     let begun = Instant::now();
     let mut replayed = 0;
     let mut reused = 0;
-    let mut number = 0;
+    let mut number: u32 = 0;
     while number < count || replayed == 0 && number < count + EXTRA_CUTS_MAX {
         if number.is_multiple_of(REUSE_EVERY) {
             stage.until("a file of the journal is reused", |stage| counter(stage, REUSED) > 0);
@@ -69,6 +71,10 @@ pub fn play(directory: &Path, count: u32, seed: u64) -> Vec<String> {
         reused += counter(&stage, REUSED);
         // The cut may come while the node records the new replica. A busy node may not answer in time.
         let _created = stage.ask(&["topic", "create", &format!("late-{number}")]);
+        if (number + 1).is_multiple_of(CHECKPOINT_EVERY) {
+            let before = disk.checkpoints();
+            stage.until("a partition writes a checkpoint", |_| disk.checkpoints() != before);
+        }
         disk.cut(&mut stage.cluster);
         let acknowledged = stage.load.as_ref().expect("under load").offsets();
         stage.cluster.start_node(0);
@@ -186,6 +192,13 @@ impl Disk {
         let options = ["-o", FileSystem::chosen().mount_options];
         let mounted = succeeds(Command::new("mount").args(options).arg(&self.image).arg(&self.at));
         assert!(mounted, "{} cannot be mounted", self.image.display());
+    }
+
+    /// Returns the content of each partition's checkpoint file.
+    fn checkpoints(&self) -> Vec<Option<Vec<u8>>> {
+        let path =
+            |partition: u32| self.at.join(format!("partitions/{TOPIC}/{partition}/checkpoint"));
+        (0..PARTITIONS).map(|partition| std::fs::read(path(partition)).ok()).collect()
     }
 
     fn cut(&self, cluster: &mut Cluster) {
