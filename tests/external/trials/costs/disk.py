@@ -55,8 +55,8 @@ def await_checkpoints(node: Node, partitions: int) -> None:
     wait(f"{CHECKPOINTS} checkpoints of each partition", LOAD_SECONDS_MAX, are_complete)
 
 
-def longest_produce_syncs(programs: Programs, producers: int, partitions: int) -> float:
-    flags = f"-producers {producers} -partitions {partitions} -duration {LOAD_SECONDS_MAX}s"
+def longest_produce_syncs(programs: Programs, producers: int, partitions: int, pinned: bool = False) -> float:
+    flags = f"-producers {producers} -partitions {partitions} -pinned={pinned} -duration {LOAD_SECONDS_MAX}s"
     with direct_cluster(programs.duramen, 1) as cluster, Load(programs, cluster, flags) as load:
         (node,) = cluster.nodes
         with slow_syncs(node):
@@ -72,11 +72,14 @@ def checkpoint(programs: Programs) -> Iterator[Figure]:
     with ThreadPoolExecutor() as pool:
         single = pool.submit(longest_produce_syncs, programs, producers=1, partitions=1)
         spread = pool.submit(longest_produce_syncs, programs, producers=1, partitions=12)
+        pinned = pool.submit(longest_produce_syncs, programs, producers=12, partitions=12, pinned=True)
         concurrent = pool.submit(longest_produce_syncs, programs, producers=12, partitions=12)
     name = "syncs of the longest produce"
     yield Figure(f"{name}, 1 producer, 1 partition", single.result(), at_most=SYNCS_MAX)
     yield Figure(f"{name}, 1 producer, 12 partitions", spread.result(), at_most=SYNCS_MAX)
-    yield Figure(f"{name}, 12 producers, 12 partitions", concurrent.result())
+    yield Figure(f"{name}, 12 producers with a partition each", pinned.result(), at_most=SYNCS_MAX)
+    # Producers that meet on a partition wait for each other's appends, also between checkpoints.
+    yield Figure(f"{name}, 12 producers with random keys, 12 partitions", concurrent.result())
 
 
 def write_amplification(programs: Programs, batch_bytes: int, partitions: int) -> float:

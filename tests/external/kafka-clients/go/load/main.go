@@ -43,6 +43,7 @@ var (
 	timeline   = flag.Bool("timeline", false, "print the longest time of each quarter of a second to standard error")
 	probeDir   = flag.String("probe", "", "probe the disk in this directory, and list all stalls on standard error")
 	topic      = flag.String("topic", fmt.Sprint("load", time.Now().UnixNano()), "the topic, which may exist")
+	pinned     = flag.Bool("pinned", false, "each producer writes to one partition, except in transactions")
 	controlled = flag.Bool("controlled", false, "let standard input start and stop the load")
 
 	stopped atomic.Bool
@@ -154,6 +155,12 @@ func transact(ctx context.Context, c *kgo.Client) {
 	must(c.EndTransaction(ctx, kgo.TryCommit))
 }
 
+func fixedPartitioner(partition int) kgo.Partitioner {
+	return kgo.BasicConsistentPartitioner(func(string) func(*kgo.Record, int) int {
+		return func(*kgo.Record, int) int { return partition }
+	})
+}
+
 // A client that has sent its first record.
 func producer(ctx context.Context, number int) *kgo.Client {
 	if *shape == "transactions" {
@@ -165,7 +172,11 @@ func producer(ctx context.Context, number int) *kgo.Client {
 	if *shape == "wait" {
 		wait = 0
 	}
-	c := client(kgo.ProducerLinger(wait))
+	options := []kgo.Opt{kgo.ProducerLinger(wait)}
+	if *pinned {
+		options = append(options, kgo.RecordPartitioner(fixedPartitioner(number%*partitions)))
+	}
+	c := client(options...)
 	must(c.ProduceSync(ctx, record(0)).FirstErr())
 	return c
 }
