@@ -38,7 +38,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 /// The maximum time that a backup step waits for confirmation by a majority of a Raft group.
 const MAJORITY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -119,16 +119,13 @@ impl BackupRequestHandler {
         leadership.conditions().is_own_disk_stalled() && leadership.led_here().is_empty()
     }
 
-    /// Returns the error for a read that hangs on a stalled disk, once other nodes have taken over. Its code makes the
+    /// Returns the error for a failed read. On a stalled disk, once other nodes have taken over, its code makes the
     /// backup start over without this node, whereas `Unavailable` would make it repeat the read here.
-    async fn until_stalled_follower(&self) -> Refusal {
-        loop {
-            sleep(DISK_TIMEOUT).await;
-            if self.is_stalled_follower() {
-                return Refusal::not_found(
-                    "its disk has stalled, and other nodes lead its partitions",
-                );
-            }
+    fn read_error(&self, error: impl Into<Refusal>) -> Refusal {
+        if self.is_stalled_follower() {
+            Refusal::not_found("its disk has stalled, and other nodes lead its partitions")
+        } else {
+            error.into()
         }
     }
 
@@ -230,12 +227,8 @@ impl BackupRequestHandler {
         let open: Vec<_> = open.collect();
         let read_bytes = knob!("backup.read-bytes", READ_BYTES, [16 << 10]);
         let max_bytes = if from.next() == end { 1 } else { read_bytes };
-        let read = replica.read_at_cut(from, end, &open, max_bytes);
-        let chunk = tokio::select! {
-            biased;
-            chunk = read => chunk?,
-            refusal = self.until_stalled_follower() => return Err(refusal),
-        };
+        let read = replica.read_at_cut(from, end, &open, max_bytes).await;
+        let chunk = read.map_err(|error| self.read_error(error))?;
         // Fail if compaction has advanced past the backup's end offset. This can happen if the node resumed retention,
         // for example for lack of space, or installed a snapshot. The check follows the read to cover a concurrent run.
         if replica.compacted_offset().0 > cut.compacted.max(cut.stable) {
