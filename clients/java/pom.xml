@@ -2,7 +2,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>duramen</groupId>
   <artifactId>duramen-junit</artifactId>
-  <version>0.4.0</version>
+  <version>0.5.0</version>
   <description>Starts duramen as the Kafka broker of tests: with JUnit, with Spring, or with neither</description>
   <licenses><license><name>Apache-2.0</name></license></licenses>
 
