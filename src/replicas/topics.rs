@@ -206,6 +206,7 @@ impl TopicsApi for NodeTopicService {
             let mut catalogues = self.control().watch();
             let mut leaders = self.groups.view.leadership.changes();
             let mut presence = self.groups.view.presence.watch();
+            let mut connections = self.groups.view.peers.watch();
             loop {
                 let replicas_changed = self.partitions.next_change();
                 if condition() {
@@ -215,6 +216,7 @@ impl TopicsApi for NodeTopicService {
                     Ok(()) = catalogues.changed() => {}
                     Ok(()) = leaders.changed() => {}
                     Ok(()) = presence.changed() => {}
+                    Ok(()) = connections.changed() => {}
                     () = replicas_changed => {}
                 }
             }

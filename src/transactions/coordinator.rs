@@ -299,6 +299,10 @@ impl TransactionsApi for LocalTransactionCoordinators {
             loop {
                 match this.usable_topic().map(|topic| this.leader((topic, partition))) {
                     Ok(Some(node)) => return Ok(node),
+                    // This node would not learn of an election, so the client should try another one.
+                    Ok(None) if this.0.topics.is_isolated() => {
+                        return Err(TransactionError::Loading);
+                    }
                     Ok(None) => {}
                     Err(TransactionError::Loading) => this.0.topic_requested.notify_one(),
                     Err(never) => return Err(never),

@@ -95,6 +95,12 @@ pub trait Connections: Send + Sync + fmt::Debug {
 
     /// Returns whether an expected connection to a node is missing, because it was lost or cannot be established.
     fn misses(&self, node: NodeId) -> bool;
+
+    /// Subscribes to established and lost connections. The default returns a closed channel.
+    #[doc(hidden)]
+    fn watch(&self) -> watch::Receiver<()> {
+        watch::channel(()).1
+    }
 }
 
 /// Two running processes that claim to be the same node, because one uses a copy of the other's data directory.

@@ -69,8 +69,8 @@ pub trait TopicsApi: Send + Sync + 'static {
     /// The leader of a partition, as far as this node knows.
     fn leader(&self, topic: &str, partition: u32) -> Option<LeaderHint>;
 
-    /// Resolves once `condition` holds. It is checked whenever the catalogue, a leader, the gossip state or the set of
-    /// local replicas changes. The default checks it only once. The caller must apply a timeout.
+    /// Resolves once `condition` holds. It is checked whenever the catalogue, a leader, a node's reachability or the
+    /// set of local replicas changes. The default checks it only once. The caller must apply a timeout.
     #[doc(hidden)]
     fn wait_until<'a>(&'a self, condition: WaitCondition<'a>) -> BoxFuture<'a, ()> {
         Box::pin(async move {

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
 /// The maximum time that commit notices wait to piggyback on other messages before they are sent on their own.
@@ -48,6 +48,7 @@ pub struct Outbox {
     /// Whether `entries` has changed since the connection last looked at it.
     has_unseen_entries: AtomicBool,
     entries_changed: Notify,
+    connection_changes: watch::Sender<()>,
     pub counters: PeerCounters,
 }
 
@@ -118,11 +119,16 @@ fn is_heartbeat(outgoing: &Outgoing) -> bool {
 impl Outbox {
     /// Creates an empty outbox, which accepts no messages until `open` is called.
     pub fn new(limits: OutboxLimits) -> Arc<Self> {
-        Self::with_memory(limits, &MemoryPool::default())
+        Self::with_shared(limits, &MemoryPool::default(), watch::Sender::default())
     }
 
-    /// Like [`Outbox::new`], and charges the queued entries to `memory`.
-    pub(super) fn with_memory(limits: OutboxLimits, memory: &MemoryPool) -> Arc<Self> {
+    /// Like [`Outbox::new`], but charges the queued entries to `memory`, and signals `connection_changes` whenever
+    /// [`Outbox::is_connected`] changes.
+    pub(super) fn with_shared(
+        limits: OutboxLimits,
+        memory: &MemoryPool,
+        connection_changes: watch::Sender<()>,
+    ) -> Arc<Self> {
         Arc::new(Self {
             limits,
             state: Mutex::default(),
@@ -130,6 +136,7 @@ impl Outbox {
             entries: Mutex::new(EntryQueue::new(limits, memory)),
             has_unseen_entries: AtomicBool::new(false),
             entries_changed: Notify::new(),
+            connection_changes,
             counters: PeerCounters::default(),
         })
     }
@@ -337,6 +344,9 @@ impl Outbox {
         );
         drop(state);
         self.counters.dropped.add(dropped);
+        if before.connected {
+            self.connection_changes.send_replace(());
+        }
         drop(before);
         self.drop_entries();
     }
@@ -344,6 +354,7 @@ impl Outbox {
     /// Records that the peer has accepted the connection.
     pub fn connected(&self) {
         self.lock_state().connected = true;
+        self.connection_changes.send_replace(());
     }
 
     /// Whether there is a connection that the peer has accepted.

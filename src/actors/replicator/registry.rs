@@ -17,6 +17,7 @@ use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// A listener for lost and established connections to peers. Messages to an unreachable peer may be lost.
@@ -52,6 +53,7 @@ pub struct Peers {
     /// For tests: nodes to which all messages are dropped, as if the network lost them.
     blocked: RwLock<BTreeSet<NodeId>>,
     memory: MemoryPool,
+    connection_changes: watch::Sender<()>,
 }
 
 #[derive(Clone)]
@@ -150,7 +152,11 @@ impl Peers {
         thread: &ActorThread,
         parts: &PeersParts,
     ) -> Result<(), TreeError> {
-        let outbox = Outbox::with_memory(parts.options.outbox, &self.memory);
+        let outbox = Outbox::with_shared(
+            parts.options.outbox,
+            &self.memory,
+            self.connection_changes.clone(),
+        );
         let parts = Arc::new(parts.clone());
         let spec = spec().named(node.label());
         let to_actor = Arc::clone(&outbox);
@@ -257,6 +263,10 @@ impl Connections for Peers {
 
     fn misses(&self, node: NodeId) -> bool {
         Peers::misses(self, node)
+    }
+
+    fn watch(&self) -> watch::Receiver<()> {
+        self.connection_changes.subscribe()
     }
 }
 

@@ -3,6 +3,7 @@
 use crate::frontends::kafka::Client;
 use crate::frontends::kafka_groups as kafka;
 use duramen::api::partition::PartitionApi;
+use duramen::model::Term;
 use duramen::testing::{Cluster, PATIENCE, TestNode, block_on};
 use duramen::wire::client::{
     ClientError, ClusterClient, ClusterOptions, Partitioning, ProducerOptions,
@@ -34,6 +35,42 @@ fn a_bootstrapping_node_is_no_minority_and_waits_for_its_coordinator() {
         let find = FindCoordinatorRequest::default().with_key("g".into());
         assert_eq!(block_on(client.ask(3, &find)).error_code, 0);
     });
+}
+
+/// Isolates node 1 while it waits for the election of a coordinator on `topic`, and expects a prompt response.
+fn isolate_during_find_coordinator(key_type: i8, topic: &str) {
+    let mut cluster = Cluster::start(3);
+    let find = FindCoordinatorRequest::default().with_key("g".into()).with_key_type(key_type);
+    cluster.until("there is a coordinator", |cluster| {
+        block_on(connect(cluster).ask(3, &find)).error_code == 0
+    });
+    cluster.until_healthy();
+    cluster.crash(3);
+    cluster.until_settled();
+    let leadership = &cluster.node(1).cluster().leadership;
+    for partition in 0..8 {
+        leadership.learn(cluster.group(topic, partition), Term(1000), None);
+    }
+    let mut client = connect(&cluster);
+    block_on(client.send(3, 0, &find));
+    // Gossip and Raft need longer than this to notice a lost node.
+    let mut prompt_response = || {
+        let response = client.answer::<FindCoordinatorRequest>(3, 0);
+        block_on(async { timeout(Duration::from_millis(120), response).await })
+    };
+    assert!(prompt_response().is_err(), "a node of the majority waits for the election");
+    cluster.crash(2);
+    assert_eq!(prompt_response().unwrap().error_code, KafkaCode::CoordinatorNotAvailable.code());
+}
+
+#[test]
+fn isolation_ends_the_wait_for_a_group_coordinator() {
+    simulate(|| isolate_during_find_coordinator(0, "__consumer_offsets"));
+}
+
+#[test]
+fn isolation_ends_the_wait_for_a_transaction_coordinator() {
+    simulate(|| isolate_during_find_coordinator(1, "__transaction_state"));
 }
 
 #[test]
