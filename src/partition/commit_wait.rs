@@ -4,13 +4,10 @@
 //! puts more proposals into one entry. It delays them by part of a round trip, so a leader whose followers are far away
 //! does not wait.
 
+use duramen_api::fast_commits::{FAST_COMMIT_MAX, FAST_COMMIT_MEMORY};
 use duramen_model::RaftIndex;
 use std::time::Duration;
 
-/// A majority counts as nearby if it has committed an entry within this time.
-const FAST_COMMIT_MAX: Duration = Duration::from_millis(10);
-/// How long one fast commit counts. A busy node commits most entries slowly, and that is when batching helps most.
-const FAST_COMMIT_MEMORY: Duration = Duration::from_secs(10);
 /// The age at which an uncommitted entry stops holding up proposals.
 const WAIT_MAX: Duration = Duration::from_millis(25);
 

@@ -5,12 +5,15 @@ use crate::services::{Add, Counters, serve};
 use duramen::api::partition::{PartitionApi, ProduceError};
 use duramen::model::Offset;
 use duramen::services::host::{ServiceHandle, ServiceUnavailable};
+use duramen_api::fast_commits::FAST_COMMIT_MEMORY;
 use futures_util::future::join_all;
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 const ROUND_TRIP: Duration = Duration::from_millis(30);
+/// With two keys, rewriting begins when the log has more records than this.
+const RECORDS_MAX: u64 = 1_008;
 
 type Response = JoinHandle<Result<u64, ServiceUnavailable>>;
 
@@ -56,6 +59,14 @@ impl Leader {
 
     async fn commit_all(&self) {
         while self.commit().await {}
+    }
+
+    /// Commits `rounds` additions to the counter "busy", one after another.
+    async fn grow_log(&self, rounds: u64) {
+        for _ in 0..rounds {
+            let [_] = self.send([("busy", 1)]).await;
+            self.commit().await;
+        }
     }
 }
 
@@ -127,6 +138,41 @@ async fn the_rounds_in_flight_are_limited() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_bytes_in_flight_are_limited() {
+    let leader = Leader::distant().await;
+    let large_key: &str = "x".repeat(512 << 10).leak();
+    let _responses = leader.send([(large_key, 1), (large_key, 1), ("a", 1)]).await;
+    assert_eq!(leader.partition.proposals(), 1 + 2);
+    leader.commit().await;
+    assert_eq!(leader.partition.proposals(), 1 + 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn rounds_beyond_the_eighth_are_spread_over_the_duration_of_a_commit() {
+    let leader = Leader::new();
+    // This commit takes 28 round trips, so paced rounds start 3.5 round trips apart.
+    let [_] = leader.send([("old", 1)]).await;
+    sleep(27 * ROUND_TRIP).await;
+    leader.commit().await;
+    let responses = leader.send([("a", 1); 10]).await;
+    assert_eq!(leader.partition.proposals(), 1 + 8);
+    sleep(ROUND_TRIP).await;
+    assert_eq!(leader.partition.proposals(), 1 + 9);
+    leader.commit_all().await;
+    assert_eq!(results(responses).await, Vec::from_iter((1..=10).map(Ok)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_confirmation_does_not_wait_for_earlier_rounds() {
+    let leader = Leader::distant().await;
+    let responses = leader.send([("a", 1), ("a", 0)]).await;
+    // Any later confirmation fails.
+    leader.partition.read_index_is(100);
+    leader.commit().await;
+    assert_eq!(results(responses).await, [Ok(1), Ok(1)]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn no_round_overlaps_the_first_append_of_a_leader() {
     let leader = Leader::new();
     let _responses = leader.send([("a", 1); 2]).await;
@@ -145,21 +191,35 @@ async fn rounds_do_not_overlap_soon_after_a_fast_commit() {
     leader.commit().await;
     let _concurrent = leader.send([("a", 1); 5]).await;
     assert_eq!(leader.partition.proposals(), 3 + 1);
+
+    sleep(FAST_COMMIT_MEMORY).await;
+    leader.commit_all().await;
+    let _overlapping = leader.send([("a", 1); 5]).await;
+    assert_eq!(leader.partition.proposals(), 3 + 2 + 5);
 }
 
 #[tokio::test(start_paused = true)]
 async fn an_old_record_is_not_rewritten_while_a_round_in_flight_replaces_it() {
-    // With two keys, rewriting begins when the log has more records than this.
-    const RECORDS_MAX: u64 = 1_008;
     let leader = Leader::distant().await;
-    for _ in 1..RECORDS_MAX {
-        let [_] = leader.send([("busy", 1)]).await;
-        leader.commit().await;
-    }
+    leader.grow_log(RECORDS_MAX - 1).await;
     let _before_rewriting = leader.send([("busy", 1), ("old", 1)]).await;
     leader.commit().await;
     assert_eq!(leader.partition.reads(), 0);
     let _rewriting = leader.send([("busy", 1)]).await;
     assert!(leader.partition.reads() > 0);
     assert_eq!(leader.partition.written_end(), Offset(RECORDS_MAX + 3));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_record_that_was_in_flight_during_a_rewrite_is_rewritten_later() {
+    let leader = Leader::distant().await;
+    leader.grow_log(RECORDS_MAX).await;
+    let offset = leader.partition.written_end();
+    // Each round examines 500 old records, so the third one reads the record of the first.
+    let _rewriting = leader.send([("once", 1), ("busy", 1), ("busy", 1)]).await;
+    assert_eq!(leader.partition.start_offset(), Offset(0), "the copy of `old` is uncommitted");
+    leader.commit_all().await;
+    assert_eq!(leader.partition.start_offset(), offset);
+    leader.grow_log(RECORDS_MAX + 100).await;
+    assert!(leader.partition.start_offset() > offset);
 }

@@ -26,6 +26,8 @@ pub mod current_topic;
 mod deprecated;
 pub mod directory;
 pub mod end_offsets;
+#[doc(hidden)]
+pub mod fast_commits;
 pub mod groups;
 #[doc(hidden)]
 pub mod keys;

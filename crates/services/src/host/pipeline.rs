@@ -4,6 +4,7 @@
 //! write on every replica. Rounds therefore overlap only while commits are slow. Time decides only when a round starts.
 
 use crate::state_machine::{KeyValueUpdate, PendingRequestId};
+use duramen_api::fast_commits::{FAST_COMMIT_MAX, FAST_COMMIT_MEMORY};
 use duramen_api::partition::{Ack, PendingAck, ProduceError};
 use duramen_metadata::{coverage_point, knob};
 use duramen_model::Offset;
@@ -22,10 +23,6 @@ const ROUNDS_MAX: usize = 16;
 const UNPACED_ROUNDS_MAX: usize = 8;
 /// The size of the changes in flight, in bytes, at which no further round starts.
 const IN_FLIGHT_BYTES_MAX: usize = 1 << 20;
-/// Rounds do not overlap if a recent one has committed within this time.
-const FAST_COMMIT_MAX: Duration = Duration::from_millis(10);
-/// How long one fast commit counts. A busy node commits most rounds slowly, and that is when large rounds help most.
-const FAST_COMMIT_MEMORY: Duration = Duration::from_secs(10);
 
 /// A batch of requests that the service has handled.
 pub(super) struct Round<A> {
