@@ -14,7 +14,7 @@ use duramen_client::{
 };
 use duramen_guards::{RetryPolicy, chance_of_machine};
 use duramen_model::{Chance, Offset};
-use duramen_ops::data_dir::FORMAT_VERSION;
+use duramen_ops::data_dir::JOURNAL_FORMAT_VERSION;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use slog::warn;
@@ -302,7 +302,7 @@ impl PartitionCopier {
     async fn raise_format(&mut self) -> Result<(), MirrorError> {
         if !self.has_new_format {
             let data_dir = Arc::clone(&self.mirror.data_dir);
-            let raised = blocking(move || data_dir.raise_format(FORMAT_VERSION)).await;
+            let raised = blocking(move || data_dir.raise_format(JOURNAL_FORMAT_VERSION)).await;
             raised.map_err(MirrorError::transient)?;
             self.has_new_format = true;
         }

@@ -44,7 +44,9 @@ use duramen_metadata::cluster::recovery::Recoveries;
 use duramen_metadata::cluster::{Catalogue, Hosted, Placement};
 use duramen_metadata::coverage_point;
 use duramen_model::{Disposition, FIRST_TOPIC, Feature, GroupId, NodeId, ReplicaId, TopicName};
-use duramen_ops::data_dir::{DataDir, DataDirError, FORMAT_VERSION, ReplicaRecord, ReplicasChange};
+use duramen_ops::data_dir::{
+    DataDir, DataDirError, FORMAT_VERSION, JOURNAL_FORMAT_VERSION, ReplicaRecord, ReplicasChange,
+};
 use duramen_supervision::{
     Exhausted, Order, Strategy, Supervisor, SupervisorSpec, TreeError, TreeHandle,
 };
@@ -288,18 +290,21 @@ impl Partitions {
         let dropped = self.drop_replicas(unlisted, &placements, recoveries).await;
         // Raise the data directory's format version at this point. Dropping replicas has just made room on a full disk,
         // and no setting that older releases would ignore has been recorded yet.
+        // Only the journal's format must precede the settings. Retention must not wait for a newer one on a full disk.
+        let raised = if catalogue.supports(Feature::RevocableDrops) {
+            self.raise_format(FORMAT_VERSION).await
+        } else {
+            Ok(())
+        };
         if catalogue.supports(Feature::Journal) {
-            if !self.0.data_dir.has_format(FORMAT_VERSION) {
-                let data_dir = Arc::clone(&self.0.data_dir);
-                blocking(move || data_dir.raise_format(FORMAT_VERSION)).await?;
-            }
+            self.raise_format(JOURNAL_FORMAT_VERSION).await?;
             self.0.context.io_pool.journal().inspect(|journal| journal.allow());
         }
         if catalogue.supports(Feature::ColdFiles) {
             self.0.context.history.allow_cold_files();
         }
         let reconfigured = self.reconfigure(changed).await;
-        let mut failed = dropped.and(reconfigured);
+        let mut failed = dropped.and(raised).and(reconfigured);
         let is_new = |hosted: &&Hosted<'_>| hosted.replica.id.incarnation() > *seen;
         let new: Vec<ReplicaStartSpec> = wanted
             .values()
@@ -329,6 +334,14 @@ impl Partitions {
         let planned = &self.0.context.groups.planned_incarnation;
         planned.store(catalogue.last_incarnation, Ordering::Release);
         failed.and(self.sweep_uploads(catalogue, me).await)
+    }
+
+    async fn raise_format(&self, wanted: u32) -> Result<(), ReconcileError> {
+        if !self.0.data_dir.has_format(wanted) {
+            let data_dir = Arc::clone(&self.0.data_dir);
+            blocking(move || data_dir.raise_format(wanted)).await?;
+        }
+        Ok(())
     }
 
     async fn sweep_uploads(&self, catalogue: &Catalogue, me: NodeId) -> Result<(), ReconcileError> {

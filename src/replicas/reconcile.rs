@@ -6,7 +6,7 @@ use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_api::control::{ControlApi, until_complete};
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::with_causes;
-use duramen_ops::data_dir::FORMAT_VERSION;
+use duramen_ops::data_dir::JOURNAL_FORMAT_VERSION;
 use duramen_supervision::Supervisor;
 use slog::{Logger, warn};
 use std::sync::Arc;
@@ -62,7 +62,7 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
         // stop retention for all others. The exception is a failure to raise the data directory's format, which comes
         // before any setting is applied.
         let has_settings = !matches!(followed, Err(ReconcileError::Record(_)))
-            || partitions.0.data_dir.has_format(FORMAT_VERSION);
+            || partitions.0.data_dir.has_format(JOURNAL_FORMAT_VERSION);
         if has_settings && let Some(request) = served_request.take() {
             targets.confirm(request);
         }

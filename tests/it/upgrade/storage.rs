@@ -61,7 +61,10 @@ fn assert_it_continues(nodes: &[Binary], fixture: &Path, protocol: u64) {
     nodes.iter().for_each(|node| assert_whole(node, fixture));
     let node = &nodes[0];
     assert_eq!(protocols(node), (protocol, u64::from(PROTOCOL)));
+    let format = || std::fs::read_to_string(fixture.join("n0/VERSION")).unwrap();
+    assert_eq!(format(), if protocol < 17 { "3\n" } else { "4\n" }, "the node can still go back");
     ask(node, &["cluster", "finish-upgrade"]);
+    until("0.4.0 cannot open the directory", || format() == "4\n");
     ask(node, &["produce", "users", "--key-separator", "=", "ada=3"]);
     ask(node, &["topic", "compact", "users"]);
     ask(node, &["produce", "ticks", "t4"]);

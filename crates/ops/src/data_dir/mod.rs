@@ -53,9 +53,12 @@ use std::sync::OnceLock;
 pub use crate::deprecated::data_dir::*;
 
 /// The newest data directory format that this build reads. A directory is upgraded to this format when its cluster
-/// moves to protocol version 7, so that older binaries refuse to open it. An older binary would reject that protocol's
+/// moves to protocol version 17, so that older binaries refuse to open it. An older binary would reject that protocol's
 /// metadata commands on replay, and its incomplete catalogue would make it delete replicas and records that must stay.
-pub const FORMAT_VERSION: u32 = 3;
+pub const FORMAT_VERSION: u32 = 4;
+/// The format of protocol versions 7 to 16, and the first that may have a journal, cold files and transactions.
+#[doc(hidden)]
+pub const JOURNAL_FORMAT_VERSION: u32 = 3;
 /// The format version of a new data directory, and the first version that supports clusters. A version 1 directory is
 /// upgraded before its node joins a cluster. This locks out binaries that know only version 1, which would ignore the
 /// cluster and run as a standalone node.
