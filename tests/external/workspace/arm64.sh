@@ -23,7 +23,7 @@ CHECK_PROGRAM=$duramen .ci/check smoke
 
 records() { jq -c '[.offset, .timestamp, .key, .key_base64, .value, .value_base64]'; }
 
-for fixture in 0.1.0/killed 0.3.0/alone 0.4.0/alone; do
+for fixture in 0.1.0/killed 0.3.0/alone 0.4.0/alone 0.5.0/alone; do
   mkdir -p "$work/$fixture/store"
   cd "$work/$fixture"
   tar -xzf "$root/tests/fixtures/$fixture.tar.gz"

@@ -8,6 +8,7 @@ mod library;
 mod library_0_3_0;
 mod library_765f2046;
 mod paths;
+mod recovered;
 mod reexports;
 mod schemas;
 mod storage;
@@ -38,6 +39,7 @@ fn day_after(fixture: &str) -> Timestamp {
         "0.3.0" => 1_798_588_800,                // 2026-12-30
         "f550718c" => 1_798_675_200,             // 2026-12-31
         "0.4.0" => 1_798_761_600,                // 2027-01-01
+        "0.5.0" => 1_798_934_400,                // 2027-01-03
         _ => panic!("add the date of the fixture {fixture} here"),
     };
     Timestamp(unix_seconds * 1000)
@@ -159,6 +161,9 @@ fn verify_finds_the_directories_of_all_releases_whole() {
         ("f550718c/cluster", 3),
         ("0.4.0/alone", 1),
         ("0.4.0/cluster", 3),
+        ("0.5.0/alone", 1),
+        ("0.5.0/cluster", 3),
+        ("0.5.0/recovered", 3),
     ] {
         let fixture = fixture(name);
         for node in 0..nodes {

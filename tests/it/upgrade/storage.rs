@@ -18,12 +18,12 @@ pub(super) fn store(fixture: &Path) -> String {
     fixture.join("store").display().to_string()
 }
 
-fn file(fixture: &Path, name: &str) -> Value {
+pub(super) fn file(fixture: &Path, name: &str) -> Value {
     lines(&std::fs::read(fixture.join("expected").join(name)).unwrap()).remove(0)
 }
 
 #[track_caller]
-fn assert_kept(node: &Binary, fixture: &Path, topic: &str, partition: u32) {
+pub(super) fn assert_kept(node: &Binary, fixture: &Path, topic: &str, partition: u32) {
     let then = expected(fixture, topic, partition);
     assert!(!then.is_empty());
     assert_eq!(records(node, topic, partition), then, "{topic}/{partition}");
@@ -105,6 +105,17 @@ pub(super) fn start_cluster(fixture: &Path) -> Vec<Binary> {
     start_cluster_in(fixture, &[("DURAMEN_STORE_URL", &store(fixture))])
 }
 
+/// Verifies and restores the newest backup of a fixture, and starts the restored node.
+pub(super) fn restore_backup(fixture: &Path) -> Binary {
+    let (backup, new) = (fixture.join("backup"), fixture.join("restored"));
+    let (backup, directory) = (backup.to_str().unwrap(), new.to_str().unwrap());
+    for line in [&["backup", "verify", backup][..], &["restore", backup, "--data-dir", directory]] {
+        let output = run(line, b"");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    }
+    Binary::start_in(&new, &[], ("DURAMEN_STORE_URL", &store(fixture)))
+}
+
 #[test]
 fn a_node_of_765f2046_opens_whole_with_its_configuration_and_store() {
     let fixture = fixture("765f2046/alone");
@@ -168,20 +179,33 @@ fn a_cluster_of_0_4_0_opens_whole() {
 }
 
 #[test]
+fn a_node_of_0_5_0_opens_whole() {
+    let fixture = fixture("0.5.0/alone");
+    let node = start_alone("0.5.0", fixture.path());
+    assert_services_are_kept(&node, fixture.path());
+    assert_it_continues(&[node], fixture.path(), 17);
+}
+
+#[test]
+fn a_cluster_of_0_5_0_opens_whole() {
+    let fixture = fixture("0.5.0/cluster");
+    let nodes = start_cluster(fixture.path());
+    assert_services_are_kept(&nodes[1], fixture.path());
+    assert_it_continues(&nodes, fixture.path(), 17);
+}
+
+#[test]
 fn backups_of_the_releases_are_restored_whole() {
-    for name in
-        ["765f2046/alone", "765f2046/cluster", "0.3.0/cluster", "f550718c/cluster", "0.4.0/cluster"]
-    {
+    for name in [
+        "765f2046/alone",
+        "765f2046/cluster",
+        "0.3.0/cluster",
+        "f550718c/cluster",
+        "0.4.0/cluster",
+        "0.5.0/cluster",
+    ] {
         let fixture = fixture(name);
-        let (backup, new) = (fixture.path().join("backup"), fixture.path().join("restored"));
-        let (backup, directory) = (backup.to_str().unwrap(), new.to_str().unwrap());
-        for line in
-            [&["backup", "verify", backup][..], &["restore", backup, "--data-dir", directory]]
-        {
-            let output = run(line, b"");
-            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        }
-        let node = Binary::start_in(&new, &[], ("DURAMEN_STORE_URL", &store(fixture.path())));
+        let node = restore_backup(fixture.path());
         TOPICS.iter().for_each(|topic| assert_kept(&node, fixture.path(), topic, 0));
         if !name.starts_with("765f2046") {
             assert_services_are_kept(&node, fixture.path());
