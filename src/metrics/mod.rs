@@ -338,7 +338,11 @@ mod tests {
             settings: TopicSettings::default(),
             rebuilt_by: None,
         };
-        let slot = RunningOrAbsentReplica::Absent("node/partitions".into(), "gone".into());
+        let slot = RunningOrAbsentReplica::Absent(
+            "node/partitions".into(),
+            "gone".into(),
+            Default::default(),
+        );
         (topic, partition, Arc::new(LocalReplica { plan, slot }))
     }
 

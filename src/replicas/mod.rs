@@ -512,7 +512,7 @@ impl Partitions {
         let SharedLocalReplicasState { context, parent, .. } = &*self.0;
         let (path, plan) = match &local.slot {
             RunningOrAbsentReplica::Started(started) => (&started.path, Some(&started.plan)),
-            RunningOrAbsentReplica::Absent(path, _) => (path, None),
+            RunningOrAbsentReplica::Absent(path, ..) => (path, None),
         };
         readers::end(local, None);
         context.groups.remove(local.plan.group);

@@ -30,8 +30,7 @@ use crate::partition::peers::PeerPost;
 use crate::partition::published::Published;
 use crate::partition::rollback::RollbackFlag;
 use crate::partition::table::IndexMemory;
-use crate::replicas::shards::NodeShardThreads;
-use crate::replicas::thread_balancer::ThreadAssignment;
+use crate::replicas::shards::{NodeShardThreads, ReplicaShard};
 use crate::tree::supervisor;
 use duramen_api::leadership::Leadership;
 use duramen_api::partition::Partition as PartitionObject;
@@ -224,8 +223,7 @@ pub(crate) struct RunningReplica {
     pub log: ActorRef<LogActor>,
     pub plan: Arc<LogPlan>,
     pub metrics: Arc<LogMetrics>,
-    /// The replica's shard thread, or `None` if it always runs on thread 0.
-    pub(super) assignment: Option<Arc<ThreadAssignment>>,
+    pub(super) shard: ReplicaShard,
     supervisor: Supervisor,
     /// The topic settings that the replica runs with. They can be newer than those in `replicas.json`.
     settings: Arc<Mutex<TopicSettings>>,
@@ -281,9 +279,9 @@ impl RunningReplica {
         });
         plan.set_config(config);
         let members = Wanted::default();
-        let assignment = shards.assign(partition_plan).map(Arc::new);
-        let shard = shards.of_replica(partition_plan);
-        let log = spawn_log(&supervisor, context, &plan, shard.clone())?;
+        let shard = shards.assign(partition_plan);
+        let thread = shards.thread(shard.number());
+        let log = spawn_log(&supervisor, context, &plan, thread.clone())?;
         let raft_plan = Arc::new(RaftPlan {
             group: partition_plan.group,
             me: partition_plan.replica_id,
@@ -302,7 +300,7 @@ impl RunningReplica {
             metrics: Arc::clone(&metrics),
         });
         let its_log = log.clone();
-        let raft = supervisor.try_child(raft_spec(settings), shard, move |_, env| {
+        let raft = supervisor.try_child(raft_spec(settings), thread, move |_, env| {
             RaftActor::new(env, its_log.clone(), Arc::clone(&raft_plan))
         })?;
         let here = LocalReplica {
@@ -326,7 +324,7 @@ impl RunningReplica {
         let settings = Arc::new(Mutex::new(partition_plan.settings.clone()));
         let object = PartitionObject::new(handle.clone());
         let partition =
-            Self { path, handle, object, log, plan, metrics, assignment, supervisor, settings };
+            Self { path, handle, object, log, plan, metrics, shard, supervisor, settings };
         partition.configure_appends(context, partition_plan, &log_settings)?;
         Ok(partition)
     }
@@ -373,8 +371,16 @@ impl RunningReplica {
         self.handle.published().set_entry_limits(options.append_settings());
         self.handle
             .set_record_rules(partition_plan.settings.record_rules(), log.retention_age.is_some());
-        plugins::attach_plugins(&self.handle, &self.supervisor, context, partition_plan, log)?;
-        tables::begin(&self.handle, &self.supervisor, context, partition_plan)
+        let thread = context.shards.thread(self.shard.number());
+        plugins::attach_plugins(
+            &self.handle,
+            &self.supervisor,
+            thread.clone(),
+            context,
+            partition_plan,
+            log,
+        )?;
+        tables::begin(&self.handle, &self.supervisor, thread, context, partition_plan)
     }
 }
 

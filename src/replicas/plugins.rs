@@ -63,6 +63,7 @@ pub(crate) fn spawn(root: &Supervisor, settings: &Settings, logger: &Logger) -> 
 pub(crate) fn attach_plugins(
     partition: &PartitionHandle,
     parent: &Supervisor,
+    thread: ActorThread,
     context: &SharedReplicaDeps,
     plan: &ReplicaStartSpec,
     log: &LogSettings,
@@ -95,9 +96,5 @@ pub(crate) fn attach_plugins(
         until_stopped(draining, Arc::clone(&queue).serve(partition.clone()).map(Ok))
     });
     let spec = task_actor::spec("transform", CLOSE_GRACE);
-    parent
-        .try_child(spec, context.shards.of_replica(plan), move |_, env| {
-            TaskActor::new(env, serve.clone())
-        })
-        .map(drop)
+    parent.try_child(spec, thread, move |_, env| TaskActor::new(env, serve.clone())).map(drop)
 }

@@ -1,6 +1,7 @@
 //! The registry in which other components look up this node's replicas.
 
 use super::partition::{ReplicaStartSpec, RunningReplica};
+use super::shards::ReplicaShard;
 use crate::actors::handle::PartitionHandle;
 use arc_swap::ArcSwap;
 use duramen_api::partition::{Partition as PartitionObject, PartitionState};
@@ -46,8 +47,8 @@ pub(crate) struct LocalReplica {
 #[derive(Debug)]
 pub(crate) enum RunningOrAbsentReplica {
     Started(RunningReplica),
-    /// The replica was not started. Holds its path in the supervision tree, and the reason.
-    Absent(ActorPath, String),
+    /// The replica was not started. Holds its path in the supervision tree, the reason, and the thread for it.
+    Absent(ActorPath, String, ReplicaShard),
 }
 
 impl LocalReplica {
@@ -56,6 +57,13 @@ impl LocalReplica {
         match &self.slot {
             RunningOrAbsentReplica::Started(partition) => Some(partition),
             RunningOrAbsentReplica::Absent(..) => None,
+        }
+    }
+
+    pub(super) fn shard(&self) -> &ReplicaShard {
+        match &self.slot {
+            RunningOrAbsentReplica::Started(partition) => &partition.shard,
+            RunningOrAbsentReplica::Absent(.., shard) => shard,
         }
     }
 
@@ -83,7 +91,7 @@ impl LocalReplica {
     pub fn state(&self) -> (PartitionState, String) {
         match &self.slot {
             RunningOrAbsentReplica::Started(partition) => partition.handle.state(),
-            RunningOrAbsentReplica::Absent(_, reason) => {
+            RunningOrAbsentReplica::Absent(_, reason, _) => {
                 (PartitionState::Quarantined, reason.clone())
             }
         }

@@ -50,6 +50,16 @@ pub(crate) struct ShardThreadsView {
     pub threads: ShardThreads,
 }
 
+/// A replica's shard thread, towards whose load it counts while any clone exists. The default is thread 0, uncounted.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct ReplicaShard(Option<Arc<ThreadAssignment>>);
+
+impl ReplicaShard {
+    pub fn number(&self) -> usize {
+        self.0.as_ref().map_or(0, |assignment| assignment.thread)
+    }
+}
+
 impl NodeShardThreads {
     /// Creates the shards. Must be called before `root` gets other children, so that the shards' actors stop last.
     pub fn new(root: &Supervisor, settings: &Settings) -> Arc<Self> {
@@ -83,19 +93,14 @@ impl NodeShardThreads {
         self.all.len()
     }
 
-    /// Assigns a replica to a shard thread. Returns `None` for the controller and the audit topic, which stay on thread
-    /// 0, so that they start no further thread on an idle node.
-    pub fn assign(&self, plan: &ReplicaStartSpec) -> Option<ThreadAssignment> {
-        let (topic, _) = plan.topic_partition.as_ref()?;
-        let partition = plan.group.partition().filter(|_| topic.as_str() != AUDIT_TOPIC)?;
+    /// Assigns a replica to a shard thread, without starting that thread. The controller and the audit topic stay on
+    /// thread 0, so that they start no further thread on an idle node.
+    pub fn assign(&self, plan: &ReplicaStartSpec) -> ReplicaShard {
+        let is_balanced =
+            plan.topic_partition.as_ref().is_some_and(|(topic, _)| topic.as_str() != AUDIT_TOPIC);
+        let partition = plan.group.partition().filter(|_| is_balanced);
         let role = ExpectedRole::of(plan.replica_id.node(), &plan.initial_voters);
-        Some(self.balancer.assign(partition, role))
-    }
-
-    /// Returns the shard thread on which a replica's actors run. It stays the same while the replica holds the result
-    /// of [`NodeShardThreads::assign`].
-    pub fn of_replica(&self, plan: &ReplicaStartSpec) -> ActorThread {
-        self.thread(self.assign(plan).map_or(0, |assignment| assignment.thread))
+        ReplicaShard(partition.map(|partition| Arc::new(self.balancer.assign(partition, role))))
     }
 
     /// Returns the shard thread for the replicator of each of the node's peers. A peer keeps its thread.
@@ -159,9 +164,7 @@ impl ShardThreadsView {
         };
         let mut reports: Vec<_> = threads.zip(self.pool.connections()).map(report).collect();
         for (_, _, local) in partitions.all() {
-            let Some(replica) = local.started() else { continue };
-            let thread = replica.assignment.as_ref().map_or(0, |assignment| assignment.thread);
-            reports[thread].partitions += 1;
+            reports[local.shard().number()].partitions += 1;
         }
         reports
     }

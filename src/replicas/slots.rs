@@ -5,7 +5,7 @@ use super::partition::{ReplicaStartSpec, RunningReplica, SharedReplicaDeps};
 use super::{LocalReplica, RunningOrAbsentReplica, retained};
 use crate::actors::placeholder::{self, ReplicaPlaceholderActor};
 use crate::tree::supervisor;
-use duramen_supervision::{ActorPath, ActorThread, Exhausted, Strategy, Supervisor};
+use duramen_supervision::{ActorThread, Exhausted, Strategy, Supervisor};
 use slog::warn;
 use std::sync::Arc;
 
@@ -29,12 +29,7 @@ pub(super) fn recover(
             directory.display()
         ),
         Ok(None) if plan.is_dropped(context) || retained::is_set_aside(&plan, context) => {
-            let path = parent.path().child(&plan.name());
-            let reason = DROPPED_REASON.into();
-            return Arc::new(LocalReplica {
-                slot: RunningOrAbsentReplica::Absent(path, reason),
-                plan,
-            });
+            return absent(parent, context, plan, DROPPED_REASON.into());
         }
         Ok(None) => format!("its files are gone ({})", directory.display()),
         Err(error) => format!("{} cannot be read: {error}", directory.display()),
@@ -45,8 +40,20 @@ pub(super) fn recover(
          partition repair {name}`"
     );
     warn!(context.logger, "a replica is not started"; "partition" => plan.name(), "reason" => &reason);
-    let path = spawn_absent(parent, context, &plan, reason.clone());
-    Arc::new(LocalReplica { slot: RunningOrAbsentReplica::Absent(path, reason), plan })
+    spawn_absent(parent, context, &plan, reason.clone());
+    absent(parent, context, plan, reason)
+}
+
+/// Returns the registry's entry for a replica that is not started.
+fn absent(
+    parent: &Supervisor,
+    context: &SharedReplicaDeps,
+    plan: ReplicaStartSpec,
+    reason: String,
+) -> Arc<LocalReplica> {
+    let path = parent.path().child(&plan.name());
+    let slot = RunningOrAbsentReplica::Absent(path, reason, context.shards.assign(&plan));
+    Arc::new(LocalReplica { plan, slot })
 }
 
 fn spawn_absent(
@@ -54,15 +61,13 @@ fn spawn_absent(
     context: &SharedReplicaDeps,
     plan: &ReplicaStartSpec,
     reason: String,
-) -> ActorPath {
+) {
     let spec = supervisor("", Strategy::OneForAll, Exhausted::Quarantine, &context.settings);
-    let path = parent.path().child(&plan.name());
     if let Ok(supervisor) = parent.try_supervisor(spec.named(plan.name())) {
         let _ = supervisor.child(placeholder::spec(), ActorThread::Control, move |_, env| {
             ReplicaPlaceholderActor::new(env, reason.clone())
         });
     }
-    path
 }
 
 pub(super) fn start(
@@ -70,17 +75,15 @@ pub(super) fn start(
     context: &SharedReplicaDeps,
     plan: ReplicaStartSpec,
 ) -> Arc<LocalReplica> {
-    let slot = match RunningReplica::start(parent, context, &plan) {
-        Ok(partition) => RunningOrAbsentReplica::Started(partition),
+    match RunningReplica::start(parent, context, &plan) {
+        Ok(started) => {
+            Arc::new(LocalReplica { plan, slot: RunningOrAbsentReplica::Started(started) })
+        }
         Err(error) => {
-            let path = parent.path().child(&plan.name());
             warn!(context.logger, "a replica is not started"; "partition" => plan.name(),
                 "error" => %error);
-            RunningOrAbsentReplica::Absent(
-                path,
-                format!("it cannot be added to the supervision tree: {error}"),
-            )
+            let reason = format!("it cannot be added to the supervision tree: {error}");
+            absent(parent, context, plan, reason)
         }
-    };
-    Arc::new(LocalReplica { plan, slot })
+    }
 }

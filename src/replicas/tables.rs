@@ -5,7 +5,7 @@ use crate::actors::handle::PartitionHandle;
 use crate::actors::indexer::follow;
 use crate::partition::table::{Placement, Table};
 use crate::tree::task::try_spawn;
-use duramen_supervision::{Supervisor, TreeError};
+use duramen_supervision::{ActorThread, Supervisor, TreeError};
 use std::sync::Arc;
 
 const ACTOR: &str = "index";
@@ -14,6 +14,7 @@ const ACTOR: &str = "index";
 pub(super) fn begin(
     partition: &PartitionHandle,
     parent: &Supervisor,
+    thread: ActorThread,
     context: &SharedReplicaDeps,
     plan: &ReplicaStartSpec,
 ) -> Result<(), TreeError> {
@@ -26,8 +27,7 @@ pub(super) fn begin(
     let create = || Table::new(placement, Arc::clone(&context.index_memory));
     let table = partition.published().begin_table(create);
     let partition = partition.clone();
-    let shard = context.shards.of_replica(plan);
-    try_spawn(parent, ACTOR.into(), shard, move || follow(Arc::clone(&table), partition.clone()))
+    try_spawn(parent, ACTOR.into(), thread, move || follow(Arc::clone(&table), partition.clone()))
 }
 
 /// Stops the indexing actor and frees the key index, if the replica has one and its topic is no longer a table.

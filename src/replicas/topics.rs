@@ -142,7 +142,7 @@ impl NodeTopicService {
 pub(crate) fn status_of(local: &LocalReplica) -> PartitionStatus {
     match &local.slot {
         RunningOrAbsentReplica::Started(started) => started.handle.describe(),
-        RunningOrAbsentReplica::Absent(_, reason) => PartitionStatus {
+        RunningOrAbsentReplica::Absent(_, reason, _) => PartitionStatus {
             state: PartitionState::Quarantined,
             reason: reason.clone(),
             start: Offset(0),

@@ -120,6 +120,21 @@ fn a_shard_starts_at_its_first_use_and_is_shown() {
 }
 
 #[test]
+fn a_replica_that_cannot_start_counts_for_its_shard() {
+    let node = start(|_| ());
+    create_orders(&node);
+    let stopped = node.stop();
+    std::fs::remove_dir_all(stopped.data_dir().join("partitions/orders/1")).unwrap();
+    let node = stopped.start_unsettled();
+    node.until("each shard has its replicas", |node| {
+        let metrics = get(node, "/metrics");
+        (0..).zip([2, 1, 1]).all(|(shard, count): (u32, u32)| {
+            metrics.contains(&format!("duramen_shard_partitions{{shard=\"{shard}\"}} {count}\n"))
+        })
+    });
+}
+
+#[test]
 fn services_run_on_all_shards_beside_their_partitions() {
     let node = start(|_| ());
     command(&node, &["queue", "namespace", "create", "mail", "--shards", "3"]);
