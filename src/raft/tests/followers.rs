@@ -115,6 +115,15 @@ fn appends_in_flight_are_limited_by_their_size() {
 }
 
 #[test]
+fn small_appends_in_flight_are_limited_by_their_number() {
+    let mut raft = leader_of_three();
+    // This lifts only the limit on their size, because the Raft library has already read its configuration.
+    raft.config.inflight_max = 1_000;
+    let sent = (0..600).filter(|_| !receivers_of_proposal(&mut raft).is_empty()).count();
+    assert_eq!(sent, 512);
+}
+
+#[test]
 fn a_follower_that_lags_or_has_a_backlog_gets_no_additional_appends() {
     let mut raft = leader_of_three();
     (0..20).for_each(|_| propose(&mut raft));
