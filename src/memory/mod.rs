@@ -2,6 +2,7 @@
 
 mod limit;
 
+use crate::actors::replicator;
 use duramen_metadata::cluster::CLUSTER_NODES_MAX;
 use duramen_model::memory::{MemoryBudget, MemoryPool};
 use duramen_ops::settings::{ByteSize, Settings};
@@ -17,9 +18,9 @@ const BUDGET_BYTES_PER_CONNECTION: usize = 256 << 10;
 /// The bounds of the automatic `kafka.connections_max`.
 pub(crate) const KAFKA_CONNECTIONS_MIN: usize = 1024;
 const KAFKA_CONNECTIONS_MAX: usize = 16_384;
-/// The bounds of the HTTP/2 window for another node. The upper one is also the most that a sender keeps in flight.
+/// The bounds of the HTTP/2 window for another node. The upper one is the most that a sender keeps in flight.
 pub(crate) const PEER_WINDOW_BYTES_MIN: usize = 4 * MIB;
-const PEER_WINDOW_BYTES_MAX: usize = 16 * MIB;
+const PEER_WINDOW_BYTES_MAX: usize = replicator::WINDOW_BYTES_MAX as usize;
 /// Within those bounds, the window is the size of the pool for peers divided by this number, or 0.4% of the budget.
 const PEER_WINDOW_DIVISOR: usize = 16;
 
