@@ -3,9 +3,8 @@
 
 use super::RaftActor;
 use crate::raft::{NodeHeartbeatTable, PolicyEffect, Role};
-use duramen_model::{NodeId, PeerKind, PeerMessage};
+use duramen_model::{NodeId, PeerKind, PeerMessage, ReplicaId};
 use parking_lot::{Mutex, MutexGuard};
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -69,15 +68,26 @@ impl RaftActor {
         let Some(raft) = self.raft.as_ref().filter(|raft| raft.role() == Role::Leader) else {
             return false;
         };
-        let plan = Arc::clone(&self.plan);
+        let plan = &*self.plan;
         let now = plan.heartbeats.now();
         let timing = plan.options.timing();
-        let was_silent = plan.heartbeats.lock().record_leader(plan.group, now, timing);
-        for peer in raft.peers() {
-            self.send_node_heartbeat(peer.node(), now);
+        // Both lists are empty at most ticks.
+        let mut due = Vec::new();
+        let mut uncovered = Vec::new();
+        let mut table = plan.heartbeats.lock();
+        let was_silent = table.record_leader(plan.group, now, timing);
+        for node in raft.peers().map(ReplicaId::node) {
+            due.extend(table.take_due(node, now, timing).map(|heartbeat| (node, heartbeat)));
+            if !table.is_mutual(node, now, timing) {
+                uncovered.push(node);
+            }
+        }
+        drop(table);
+        for (node, heartbeat) in due {
+            plan.peers.post_heartbeat(node, heartbeat);
         }
         let Some((policy, view)) = self.policy_with_view() else { return false };
-        let is_mutual = |node: NodeId| plan.heartbeats.lock().is_mutual(node, now, timing);
+        let is_mutual = |node: NodeId| !uncovered.contains(&node);
         let is_paused = policy.pauses_heartbeats(&view, now, timing, is_mutual);
         if is_paused && was_silent {
             self.carry_out(PolicyEffect::Ping); // the followers may be about to time out
@@ -93,19 +103,16 @@ impl RaftActor {
         let leader = raft.leader().filter(|leader| *leader != plan.me);
         let (Some(leader), Some(contact_at)) = (leader, self.leader_contact_at) else { return };
         let now = plan.heartbeats.now();
-        let silence =
-            plan.heartbeats.lock().leader_silence(leader.node(), plan.group, contact_at, now);
+        let mut table = plan.heartbeats.lock();
+        let silence = table.leader_silence(leader.node(), plan.group, contact_at, now);
+        let due = table.take_due(leader.node(), now, plan.options.timing());
+        drop(table);
         let silent_ticks = (silence.observed.as_nanos() / plan.options.tick.as_nanos()) as usize;
         // A replica with a full disk keeps its slower timer, so that another one wins the election.
         let is_listed = silence.is_listed && self.disk_full_reason.is_none();
         raft.set_leader_silence(silent_ticks, skipped, is_listed);
-        self.send_node_heartbeat(leader.node(), now);
-    }
-
-    fn send_node_heartbeat(&self, to: NodeId, now: Duration) {
-        let due = self.plan.heartbeats.lock().take_due(to, now, self.plan.options.timing());
         if let Some(heartbeat) = due {
-            self.plan.peers.post_heartbeat(to, heartbeat);
+            plan.peers.post_heartbeat(leader.node(), heartbeat);
         }
     }
 }

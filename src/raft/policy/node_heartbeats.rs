@@ -68,6 +68,12 @@ struct PeerHeartbeats {
     received: Option<(Duration, NodeHeartbeat)>,
 }
 
+impl PeerHeartbeats {
+    fn used_at(&self) -> Duration {
+        self.received.as_ref().map_or(self.due_at, |(at, _)| self.due_at.max(*at))
+    }
+}
+
 impl NodeHeartbeatTable {
     /// Records that a leader is running. Returns whether it had been silent.
     pub fn record_leader(
@@ -116,6 +122,8 @@ impl NodeHeartbeatTable {
             return None;
         }
         peer.sent_at = Some(now);
+        // This also forgets the nodes that have left the cluster.
+        self.peers.retain(|_, peer| now <= peer.used_at() + timing.listing_time());
         Some(NodeHeartbeat { coverage: timing.coverage(), silent_leaders })
     }
 

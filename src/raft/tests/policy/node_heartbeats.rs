@@ -64,6 +64,17 @@ fn a_heartbeat_vouches_only_for_an_unlisted_leader_that_was_heard_recently() {
 }
 
 #[test]
+fn a_node_without_heartbeats_in_either_direction_is_forgotten() {
+    let mut table = NodeHeartbeatTable::default();
+    table.receive(PEER, heartbeat(Some(300)), ms(5000));
+    let is_known = [7500, 7600].map(|now| {
+        table.take_due(NodeId(3), ms(now), TIMING);
+        table.leader_silence(PEER, GroupId::LOG, ms(5000), ms(now)).is_listed
+    });
+    assert_eq!(is_known, [true, false]);
+}
+
+#[test]
 fn leaders_do_not_rely_on_a_node_that_sends_no_heartbeats() {
     let mut table = NodeHeartbeatTable::default();
     table.take_due(PEER, ms(5000), TIMING);
