@@ -28,7 +28,7 @@ use duramen_model::{GroupId, NodeId};
 use duramen_observe::alerts::Cause;
 use duramen_supervision::{ActorPath, State, Supervisor, TreeHandle};
 use futures_util::future::{Fuse, FusedFuture, FutureExt};
-use peers::LastingDifference;
+use peers::{BrokenLinkDetector, LastingDifference, MissingLinks};
 use replicas::{HostedReplica, ReplicaMeter};
 use slog::{Logger, info, warn};
 use stall::{LeaderEligibilityBackoff, StallDetector};
@@ -115,7 +115,7 @@ impl NodeConditionMonitor {
         let mut status = NodeStatusReport::default();
         let mut meter = ReplicaMeter::default();
         let mut scan = pin!(Fuse::terminated());
-        let mut broken_link = LastingDifference::default();
+        let mut broken_link = BrokenLinkDetector::new(self.context.settings.supervision.hang_after);
         let mut not_serving = LastingDifference::default();
         let mut probes = ShardProbes::new(&self.context.settings);
         let mut runs_services = true;
@@ -166,11 +166,11 @@ impl NodeConditionMonitor {
             status.capacity_bytes = capacity_bytes.get();
             status.queue_memory = Some(MemoryPoolStatus::of(&self.context.memory.queue));
             status.services_memory = Some(MemoryPoolStatus::of(&self.context.memory.services));
-            let (has_broken_link, is_not_serving) =
+            let (missing_links, is_not_serving) =
                 self.compare_with_peers(&mut status, runs_services);
             let blocked = probes.observe(&self.context.shards, now);
             condition.has_broken_link =
-                broken_link.observe(has_broken_link, now) || blocked.replication;
+                broken_link.observe(missing_links, now) || blocked.replication;
             condition.is_not_serving = not_serving.observe(is_not_serving, now) || blocked.serving;
             // Only a stalled disk and a failed port make the node wait before it may lead again. The slow-disk alert
             // has its own delay, and the other problems mostly have a cause outside of the node.
@@ -229,24 +229,24 @@ impl NodeConditionMonitor {
         }
     }
 
-    /// Sets the fields of `status` that say whom this node reaches and serves. Returns whether it has a broken link, and
+    /// Sets the fields of `status` that say whom this node reaches and serves. Returns the links that it lacks, and
     /// whether it is not serving, at this moment.
     fn compare_with_peers(
         &self,
         status: &mut NodeStatusReport,
         runs_services: bool,
-    ) -> (bool, bool) {
+    ) -> (MissingLinks, bool) {
         let Some(me) = self.view.control.node().filter(|_| self.has_peers()) else {
-            return (false, false);
+            return (MissingLinks::default(), false);
         };
         let snapshot = self.view.snapshot(&self.view.control.catalogue());
         let members = snapshot.members().map(|(id, _)| id);
         status.connected_peers = members.filter(|id| self.view.peers.reaches(*id)).collect();
         status.serves_clients = runs_services && self.view.gate.rejects_all().is_none();
         if is_injected(InjectedBug::LeadWithoutController) {
-            return (false, false);
+            return (MissingLinks::default(), false);
         }
-        (peers::has_broken_link(me, status, &snapshot), peers::is_not_serving(status, &snapshot))
+        (peers::missing_links(me, status, &snapshot), peers::is_not_serving(status, &snapshot))
     }
 
     /// Notifies the local replicas when any node's condition has changed, because leadership may have to move. Replicas
