@@ -3,13 +3,13 @@
 //! A checkpoint is the first half of a housekeeping run. It syncs the segment if necessary, and then replaces three
 //! files: the producer table, the checkpoint file and the vote file. Their content is captured before the first sync.
 
+use super::SaveAndRetain;
 use super::background::Work;
 use super::jobs::Report;
 use super::open_log::OpenLogWithJobState;
 use super::saved_state::save_hard_state;
 use super::worker::{LogWorker, LogWorkerFailure};
 use crate::actors::inspection::inspect_log;
-use crate::history::FollowerProgressTracker;
 use crate::log::producers::{self, ProducerTable};
 use crate::log::{CancellableWrite, LogError, Priority, SegmentSync};
 use crate::raft::HardState;
@@ -52,8 +52,7 @@ impl OpenLogWithJobState {
     /// Starts a checkpoint, which ends with [`Report::CheckpointDone`]. That report returns `followers` to the actor.
     pub(super) fn begin_checkpoint(
         &mut self,
-        producers: Option<(RaftIndex, ProducerTable)>,
-        followers: FollowerProgressTracker,
+        SaveAndRetain { producers, committed_index, followers }: SaveAndRetain,
     ) -> Result<(), LogWorkerFailure> {
         let fence = self.fence.clone();
         let _fenced = fence.enter()?;
@@ -73,7 +72,7 @@ impl OpenLogWithJobState {
             self.unless_fatal(checkpoint.transpose(), "no checkpoint written")?.flatten();
         let save_table = producers.map(|(upto, table)| self.prepare_table_write(upto, table));
         let save_commit = self.hard_state_to_save().map(|state| self.prepare_commit_write(state));
-        self.checkpoint.removable_index = self.log.last_index();
+        self.checkpoint.removable_index = committed_index;
         self.run_in_background(Work::Checkpoint, move |worker| {
             if let Some(sync) = sync {
                 run_sync(sync, worker)?;

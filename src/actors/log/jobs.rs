@@ -3,10 +3,9 @@
 
 use super::history::{ColdFileCopyTask, ColdFileListChangeRequest, HistoryTaskDeps};
 use super::plan::CounterIncrementGuard;
-use super::{Append, LogConfig, timers};
+use super::{Append, LogConfig, SaveAndRetain, timers};
 use crate::actors::raft::LogReady;
 use crate::history::{FollowerProgressTracker, LogHousekeepingOutcome, LogHousekeepingPlan};
-use crate::log::producers::ProducerTable;
 use crate::log::{Entry, EntryPayload, SyncedPosition};
 use actix::Message;
 use duramen_model::{Disposition, RaftIndex};
@@ -34,7 +33,7 @@ pub(crate) enum LogJob {
     /// Switch to new settings of the topic.
     Configure(Arc<LogConfig>),
     /// Start a checkpoint, which also saves the producer table if one is given.
-    Checkpoint(Option<(RaftIndex, ProducerTable)>, FollowerProgressTracker),
+    Checkpoint(SaveAndRetain),
     /// Run the rest of housekeeping, after the checkpoint has ended.
     RunRetention(LogHousekeepingPlan),
     /// Add the file that a compaction run has written to the list of cold files.
@@ -157,7 +156,7 @@ impl QueuedLogJob {
         let name = job.name();
         let show = || match &job {
             LogJob::Append(append) => format!("{append:?}"),
-            LogJob::Checkpoint(producers, _) => format!("{name}({producers:?})"),
+            LogJob::Checkpoint(state) => format!("{name}({:?})", state.producers),
             LogJob::FinishSync(_)
             | LogJob::RunRetention(_)
             | LogJob::Configure(_)

@@ -156,6 +156,8 @@ pub struct RunRetention;
 pub struct SaveAndRetain {
     /// The producer table and the last entry that it covers, or `None` if the saved table is recent enough.
     pub producers: Option<(RaftIndex, ProducerTable)>,
+    /// The last committed entry when `producers` was taken. Later entries may add producers, so they must stay.
+    pub committed_index: RaftIndex,
     pub followers: FollowerProgressTracker,
 }
 
@@ -393,7 +395,7 @@ impl Handler<SaveAndRetain> for LogActor {
 
     fn handle(&mut self, message: SaveAndRetain, context: &mut Self::Context) {
         self.adopt_config(context);
-        self.send(LogJob::Checkpoint(message.producers, message.followers));
+        self.send(LogJob::Checkpoint(message));
     }
 }
 

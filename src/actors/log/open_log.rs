@@ -296,9 +296,7 @@ impl OpenLogWithJobState {
                 self.plan.published.set_space_wait(wait);
             }
             LogJob::Configure(config) => self.configure(config)?,
-            LogJob::Checkpoint(producers, followers) => {
-                self.begin_checkpoint(producers, followers)?
-            }
+            LogJob::Checkpoint(state) => self.begin_checkpoint(state)?,
             LogJob::RunRetention(plan) => self.run_retention(&plan)?,
             LogJob::SwitchCold(written) => self.switch_cold(&written)?,
             LogJob::CopyCold(task, runtime) => drop(runtime.spawn(task.run())),

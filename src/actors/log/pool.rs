@@ -174,7 +174,7 @@ impl IoPool {
     }
 
     /// Queues work that runs beside a log's jobs. Only a thread of the pool calls this.
-    pub(super) fn submit_background(self: &Arc<Self>, task: BackgroundTask, is_urgent: bool) {
+    pub(crate) fn submit_background(self: &Arc<Self>, task: BackgroundTask, is_urgent: bool) {
         let needs_thread = self.background_queue.lock().push(task, is_urgent);
         if needs_thread {
             // Submitting fails only if the pool has no thread at all.

@@ -225,7 +225,11 @@ impl actix::Handler<RetentionDue> for RaftActor {
 
     fn handle(&mut self, RetentionDue: RetentionDue, _: &mut Self::Context) {
         let producers = self.table_to_save();
-        self.send_to_log(SaveAndRetain { producers, followers: self.followers.clone() });
+        self.send_to_log(SaveAndRetain {
+            producers,
+            committed_index: self.plan.published.committed_index(),
+            followers: self.followers.clone(),
+        });
     }
 }
 
