@@ -50,4 +50,12 @@ mod tests {
         assert_eq!(std::iter::from_fn(|| queue.pop()).count(), 100);
         assert!(queue.push(Box::new(|| ()), false), "the thread that found no task has left");
     }
+
+    #[test]
+    fn urgent_tasks_run_first() {
+        let mut queue = BackgroundQueue::default();
+        queue.push(Box::new(|| panic!("this task is not urgent")), false);
+        queue.push(Box::new(|| ()), true);
+        queue.pop().unwrap()();
+    }
 }

@@ -154,3 +154,25 @@ fn due_position(key: LogKey, since_bytes: u64, journal_bytes: u64) -> u64 {
     let step_bytes = (journal_bytes / STEPS).max(1);
     (since_bytes / step_bytes + steps) * step_bytes
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_whose_sync_has_missed_entries_becomes_due_again() {
+        const JOURNAL_BYTES: u64 = 1 << 20;
+        let key = LogKey { group: 1, replica: 1 };
+        let mut pins = JournalFilePins::default();
+        pins.add(key, RaftIndex(1), 0b01, JOURNAL_BYTES);
+        pins.wrote(JOURNAL_BYTES);
+        assert_eq!(pins.take_due(), [key]);
+
+        let since_bytes = pins.written_bytes();
+        pins.add(key, RaftIndex(2), 0b10, JOURNAL_BYTES);
+        pins.wrote(JOURNAL_BYTES * DUE_UPTO_PERCENT / 100);
+        pins.remove_upto(key, RaftIndex(1), since_bytes, JOURNAL_BYTES);
+        assert_eq!(pins.slots(), 0b10);
+        assert_eq!(pins.take_due(), [key], "the writes during the sync count");
+    }
+}

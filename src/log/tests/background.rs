@@ -110,6 +110,15 @@ fn a_failed_background_sync_ends_the_writes_of_the_log() {
 
 #[test]
 fn no_sync_succeeds_beside_one_that_fails() {
+    assert_fails_beside_a_failing_sync(|log| log.sync().map(drop));
+}
+
+#[test]
+fn no_truncation_succeeds_beside_a_sync_that_fails() {
+    assert_fails_beside_a_failing_sync(|log| log.truncate_after(RaftIndex(1)));
+}
+
+fn assert_fails_beside_a_failing_sync(change: fn(&mut Log) -> Result<(), LogError>) {
     let (disk, mut log) = log_with_three_unsynced_entries();
     let (entered, has_entered) = std::sync::mpsc::channel();
     let is_first = AtomicBool::new(true);
@@ -124,6 +133,42 @@ fn no_sync_succeeds_beside_one_that_fails() {
     let sync = log.begin_sync();
     let background = std::thread::spawn(move || sync.run());
     has_entered.recv().unwrap();
-    assert!(log.sync().is_err());
+    assert!(change(&mut log).is_err());
     assert!(background.join().unwrap().is_err());
+}
+
+#[test]
+fn closing_the_log_cancels_a_checkpoint() {
+    let (disk, mut log) = log_with_three_unsynced_entries();
+    let _synced = log.sync().unwrap();
+    let checkpoint = log.begin_checkpoint(None).unwrap();
+    log.close().unwrap();
+    checkpoint.run();
+    assert!(open(&disk, &small()).unwrap().1.clean);
+}
+
+#[test]
+fn cancelling_waits_for_a_write_that_has_begun() {
+    let (_disk, mut log) = log_with_three_unsynced_entries();
+    let write = log.begin_table_write();
+    std::thread::scope(|scope| {
+        write.run(|| {
+            let cancelling = scope.spawn(|| write.cancel());
+            // The outcome must not depend on this delay, which only invites the other thread to overtake.
+            std::thread::sleep(Duration::from_millis(100));
+            assert!(!cancelling.is_finished());
+            Ok(())
+        });
+    });
+    assert!(write.finish().unwrap());
+}
+
+#[test]
+fn a_background_write_that_panics_ends_the_writes_of_the_log() {
+    let (_disk, mut log) = log_with_three_unsynced_entries();
+    let write = log.begin_table_write();
+    let background = Arc::clone(&write);
+    assert!(std::thread::spawn(move || background.run(|| panic!("injected"))).join().is_err());
+    write.cancel();
+    assert!(log.is_poisoned());
 }
