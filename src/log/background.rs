@@ -49,7 +49,7 @@ pub(crate) struct CheckpointWrite {
 #[derive(Debug)]
 pub(super) struct PendingCheckpoint {
     pub content: LogRecoveryCheckpoint,
-    write: Arc<CancellableWrite>,
+    pub write: Arc<CancellableWrite>,
 }
 
 impl SegmentSync {

@@ -52,6 +52,15 @@ impl CancellableWrite {
         Ok(written.is_some())
     }
 
+    /// Returns whether the file has been replaced, or `None` if it may have either content. Does not block.
+    pub(super) fn is_written(&self) -> Option<bool> {
+        match &self.state.try_lock().ok()?.outcome {
+            None => Some(false),
+            Some(Ok(())) => Some(true),
+            Some(Err(error)) => error.is_disk_full().then_some(false),
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, WriteState> {
         self.state.lock().unwrap_or_else(|panicked| {
             // The file may have either content.

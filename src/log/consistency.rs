@@ -3,6 +3,7 @@
 //! The check runs the read-only half of recovery, which must find the state that the log has in memory. It thus tests
 //! recovery without a crash, and notices a change that was made only in memory or only on disk.
 
+use super::checkpoint::LogRecoveryCheckpoint;
 use super::disk::Disk;
 use super::index::{IndexEntry, SegmentIndex};
 use super::recovery_plan::{LogDirectoryInspector, SegmentRecoveryFindings};
@@ -22,7 +23,8 @@ const SCANNED_SEGMENTS: usize = 2;
 
 impl Log {
     /// Checks that recovery would restore the log's current state if the process were killed now. Reads the files
-    /// through `disk`, at the paths that `translate` returns, and changes nothing. A poisoned log passes.
+    /// through `disk`, at the paths that `translate` returns, and changes nothing. A poisoned log passes. The log's
+    /// background work must make no progress during the call.
     ///
     /// # Errors
     /// Returns a description of the first difference.
@@ -68,11 +70,7 @@ impl Log {
             self.last_term,
             last_run.map_or(found.previous_term, |(_, term)| *term),
         )?;
-        if let Some(checkpoint) = &found.checkpoint
-            && self.pending_checkpoint.as_ref().is_none_or(|pending| pending.content != *checkpoint)
-        {
-            expect_equal("the checkpoint", &self.persisted, checkpoint)?;
-        }
+        self.compare_with_checkpoint(found.checkpoint.as_ref())?;
 
         let segments = self.view.segments.load_full();
         let in_memory: Vec<_> =
@@ -85,6 +83,16 @@ impl Log {
                 .map_err(|reason| format!("segment {}: {reason}", segment.base))?;
         }
         Ok(())
+    }
+
+    /// Checks the checkpoint file. It may have either of two contents only while it is being replaced.
+    fn compare_with_checkpoint(&self, found: Option<&LogRecoveryCheckpoint>) -> Result<(), String> {
+        let written = self.pending_checkpoint.as_ref().filter(|pending| {
+            pending.write.is_written().unwrap_or_else(|| found == Some(&pending.content))
+        });
+        let expected = written.map_or(&self.persisted, |pending| &pending.content);
+        // A new log has no file yet.
+        expect_equal("the checkpoint", expected, found.unwrap_or(&self.persisted))
     }
 
     /// Checks everything that is derived from a segment's frames: its terms, its index and its time index.

@@ -1,6 +1,6 @@
 //! Tests syncs and checkpoints between whose steps the log's writer continues.
 
-use super::harness::{data, open, small, store_path, value};
+use super::harness::{data, directory, open, small, store_path, value};
 use crate::log::control::{InjectedLogBug, with_injected};
 use crate::log::disk::SimDisk;
 use crate::log::disk::sim::{CrashMode, DiskCall, Fault};
@@ -171,4 +171,27 @@ fn a_background_write_that_panics_ends_the_writes_of_the_log() {
     assert!(std::thread::spawn(move || background.run(|| panic!("injected"))).join().is_err());
     write.cancel();
     assert!(log.is_poisoned());
+}
+
+#[test]
+fn the_files_must_have_a_pending_checkpoint_exactly_when_it_is_written() {
+    let (disk, mut log) = log_with_three_unsynced_entries();
+    log.checkpoint().unwrap();
+    let _synced = log.sync().unwrap();
+    let checkpoint = log.begin_checkpoint(None).unwrap();
+    let pending = log.pending_checkpoint.as_ref().unwrap();
+    let accepted = || {
+        [&log.persisted, &pending.content].map(|content| {
+            content.write(&disk, directory()).unwrap();
+            log.compare_with_files(&disk, |path| path).is_ok()
+        })
+    };
+    assert_eq!(accepted(), [true, false]);
+    pending.write.run(|| {
+        assert_eq!(accepted(), [true, true]);
+        Err(LogError::DiskFull { needed_bytes: 1, free_bytes: 0, reserve_bytes: 0 })
+    });
+    assert_eq!(accepted(), [true, false]);
+    checkpoint.run();
+    assert_eq!(accepted(), [false, true]);
 }
