@@ -145,7 +145,10 @@ impl Actor for JournalActor {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Self::Context) {
-        context.run_interval(self.check_interval(), Self::erase_expired_files);
+        context.run_interval(self.check_interval(), |actor, context| {
+            actor.io_pool.journal().inspect(|journal| journal.free_idle_buffers());
+            actor.erase_expired_files(context);
+        });
     }
 }
 

@@ -270,6 +270,17 @@ impl Journal {
         due
     }
 
+    /// Frees the buffers that earlier rounds have left, unless a round is being staged or written. Does not block.
+    pub(crate) fn free_idle_buffers(&self) {
+        let Some(mut writer) = self.writer.try_lock() else { return };
+        let mut state = self.state.lock();
+        if state.staged.body.is_empty() {
+            state.staged.body = Vec::new();
+            drop(state);
+            writer.spare = Vec::new();
+        }
+    }
+
     fn write_round(
         &self,
         writer: &mut JournalWriterState,
@@ -457,4 +468,33 @@ fn to_journal_failure(error: LogError) -> JournalTrouble {
 /// Derives the next salt from the previous one, so that salts differ even if the node always starts with the same seed.
 fn next_salt(last: u64, seed: u64) -> u64 {
     (last ^ seed).wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(29).wrapping_add(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::EntryPayload;
+    use crate::log::disk::SimDisk;
+    use duramen_model::Term;
+
+    #[test]
+    fn only_an_idle_journal_frees_its_buffers() {
+        let disk = Arc::new(SimDisk::new());
+        let data_dir = Path::new("/data");
+        disk.create_dir_all(data_dir).unwrap();
+        let options = JournalOptions { bytes_max: 8192, reserve_free_bytes: 0, seed: 7 };
+        let journal = Journal::open(disk, data_dir, options, |_| true).unwrap();
+        journal.allow();
+        for index in 1..=2 {
+            let payload = EntryPayload::Internal(vec![7_u8; 100].into());
+            let entry = Entry { term: Term(1), index: RaftIndex(index), payload };
+            journal.stage(LogKey { group: 1, replica: 1 }, 0, &[entry]).unwrap();
+            journal.free_idle_buffers();
+            assert!(!journal.state.lock().staged.body.is_empty());
+            let _due = journal.sync();
+        }
+        journal.free_idle_buffers();
+        assert_eq!(journal.writer.lock().spare.capacity(), 0);
+        assert_eq!(journal.state.lock().staged.body.capacity(), 0);
+    }
 }
