@@ -21,7 +21,7 @@ use duramen_model::memory::MemoryBudget;
 use duramen_model::{Feature, GroupId, TopicId, TopicName, with_causes};
 use duramen_services::host::{self, ServiceHandle};
 use duramen_services::state_machine::ServiceStateMachine;
-use duramen_supervision::{ActorPath, ActorThread, Shard, Supervisor, thread_liveness};
+use duramen_supervision::{ActorPath, ActorThread, Shard, Supervisor};
 use parking_lot::Mutex;
 use slog::{Logger, warn};
 use std::collections::BTreeMap;
@@ -352,7 +352,6 @@ impl<S: ServiceStateMachine> PerPartitionServiceActors<S> {
         let group = GroupId::partition_of(hosted.0, hosted.1);
         let replica = self.topics.partitions.until_started(group).await;
         let (handle, requests) = host::channel(recorder());
-        let handle = handle.with_thread_liveness(thread_liveness());
         self.update(|running| drop(running.insert(hosted, handle.clone())));
         let _listed = RunOnDropGuard(|| {
             self.update(|running| running.retain(|_, listed| *listed != handle));

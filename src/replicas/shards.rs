@@ -89,6 +89,11 @@ impl NodeShardThreads {
         })
     }
 
+    /// Returns the shards in the order of their numbers, without starting their threads.
+    pub fn iter(&self) -> impl Iterator<Item = &Shard> {
+        self.all.iter().map(|(shard, _)| &**shard)
+    }
+
     pub fn count(&self) -> usize {
         self.all.len()
     }

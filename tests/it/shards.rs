@@ -5,7 +5,7 @@ use crate::frontends::kafka_groups::member;
 use crate::frontends::kafka_transactions::Producer;
 use crate::harness::binary::{http, run};
 use bytes::Bytes;
-use duramen::api::partition::PartitionApi;
+use duramen::api::partition::{PartitionApi, ProduceError};
 use duramen::log::batch::BatchBuilder;
 use duramen::model::{NodeId, Record, Timestamp};
 use duramen::observe::{MessageFault, Outcome};
@@ -16,11 +16,13 @@ use duramen_sim::simulate;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{ProduceRequest, TopicName};
 use serde_json::Value;
+use std::thread::sleep;
 use std::time::Duration;
 
 const VERSION: i16 = 9;
 /// The test's process ends before such a hang does.
 const FOR_EVER: Duration = Duration::from_secs(3600);
+const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(1);
 
 fn start(change: impl FnOnce(&mut Settings)) -> TestNode {
     let builder = TestNode::builder().settings(|settings| settings.node.shards = Some(3));
@@ -269,7 +271,7 @@ fn each_replicator_runs_on_another_shard() {
     });
 }
 
-/// Blocks the thread of an actor of node 1. A partition on another thread must change its leader before the watchdog acts.
+/// Blocks the thread of an actor of node 1. A partition on another thread must change its leader as if the node had frozen.
 fn assert_handover_while_hung(actor: &str) {
     let cluster = start_cluster();
     cluster.create_topic("orders", 6, 3);
@@ -288,9 +290,9 @@ fn assert_handover_while_hung(actor: &str) {
 
     let generation = node.generation(actor);
     node.inject(actor, Fault::Hang(FOR_EVER));
-    cluster.until("node 1 has handed over", |cluster| {
-        is_sick(cluster) && cluster.leader_now(group).is_some_and(|leader| leader != 1)
-    });
+    sleep(ELECTION_TIMEOUT_MAX); // simulated time
+    assert!(is_sick(&cluster));
+    assert!(cluster.leader_now(group).is_some_and(|leader| leader != 1));
     assert_eq!(node.generation(actor), generation);
 
     node.await_life_after(actor, generation);
@@ -308,10 +310,46 @@ fn a_node_hands_over_while_the_thread_that_accepts_connections_hangs() {
 }
 
 #[test]
-fn a_request_to_a_service_on_a_hung_shard_fails_when_the_thread_is_replaced() {
+fn an_idle_leader_on_a_hung_shard_is_replaced_before_its_thread_is() {
+    simulate(|| {
+        let cluster = Cluster::start_with(3, |settings| {
+            settings.node.shards = Some(8);
+            settings.supervision.hang_after = FOR_EVER;
+        });
+        cluster.create_topic("orders", 1, 3);
+        cluster.until_settled();
+        cluster.until("the group is idle", |cluster| {
+            (1..=3).all(|node| cluster.node(node).partition("orders", 0).published().is_quiet())
+        });
+        let old = cluster.leader_of("orders", 0);
+        cluster.node(old).inject("orders/0/raft", Fault::Hang(FOR_EVER));
+        cluster.until("another node leads", |cluster| {
+            (1..=3).any(|it| it != old && cluster.node(it).partition("orders", 0).leads().is_some())
+        });
+    });
+}
+
+#[test]
+fn an_append_on_a_hung_shard_has_an_unknown_outcome_and_later_ones_are_rejected() {
+    simulate(|| {
+        let node = start(|_| ());
+        node.append("before").unwrap();
+        node.on_message("log/0/raft", "Propose", 1, MessageFault::Delay(Duration::from_secs(2)));
+        let pending = block_on(node.log().propose_batches(batch(1, 0)).unwrap());
+        assert!(matches!(pending, Err(ProduceError::Unknown { .. })), "{pending:?}");
+        let later = node.log().propose_batches(batch(2, 0));
+        assert!(matches!(later, Err(ProduceError::Restarting { .. })), "{later:?}");
+
+        node.until("the thread has resumed", |node| node.append("after").is_ok());
+        assert_eq!(node.log().high_watermark().0, 3, "only the pending batch was stored");
+    });
+}
+
+#[test]
+fn a_request_to_a_service_on_a_hung_shard_fails_before_the_thread_is_replaced() {
     simulate(|| {
         let node = start(|settings| {
-            settings.supervision.hang_after = Duration::from_secs(1);
+            settings.supervision.hang_after = Duration::from_secs(2);
             settings.supervision.restarts_max = 100;
         });
         node.until_settled();
@@ -322,6 +360,7 @@ fn a_request_to_a_service_on_a_hung_shard_fails_when_the_thread_is_replaced() {
 
         node.on_message("node/services/mail-0", "Enqueue", 1, MessageFault::Delay(FOR_EVER));
         assert!(enqueue() >= 500);
+        assert!(node.last_exit("node/services/mail-0").is_none());
         node.until("the queue serves again", |_| enqueue() == 201);
     });
 }

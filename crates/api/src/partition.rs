@@ -17,6 +17,7 @@ pub use super::record_faults::{FaultKind, RECORD_FAULTS_MAX, RecordFault};
 use super::tiering::TieringStatus;
 use bytes::Bytes;
 use duramen_model::{Durability, NodeId, Offset, RaftIndex, Record, ReplicaId, Term, Timestamp};
+use duramen_observe::hang::HangWatch;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -358,16 +359,23 @@ impl AckSender {
     }
 }
 
-/// A future for the acknowledgement of an append. It is cheap, because it needs no task, timer or lock of its own.
+/// A future for the acknowledgement of an append. It is cheap, because it needs no task or timer of its own.
 #[derive(Debug)]
-pub struct PendingAck(oneshot::Receiver<AppendOutcome>);
+pub struct PendingAck(oneshot::Receiver<AppendOutcome>, HangWatch);
 
 impl PendingAck {
     /// Creates a pending acknowledgement and the sender that completes it.
     #[must_use]
     pub fn channel() -> (AckSender, Self) {
         let (sender, receiver) = oneshot::channel();
-        (AckSender(sender), Self(receiver))
+        (AckSender(sender), Self(receiver, HangWatch::default()))
+    }
+
+    /// Makes the outcome unknown as soon as the thread that owes it hangs.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn watching(self, thread: HangWatch) -> Self {
+        Self(self.0, thread)
     }
 
     /// Polls like the `Future` implementation, but also returns the records that caused an error.
@@ -384,8 +392,8 @@ impl PendingAck {
     /// Like [`PendingAck::poll_with_faults`], but returns the node's internal error type.
     #[doc(hidden)]
     pub fn poll_outcome(&mut self, cx: &mut Context<'_>) -> Poll<AppendOutcome> {
-        Pin::new(&mut self.0).poll(cx).map(|received| {
-            received.unwrap_or_else(|_| {
+        self.1.poll_receive(&mut self.0, cx).map(|received| {
+            received.unwrap_or_else(|| {
                 let message = "the partition went down before it responded; the records may or \
                                may not be stored: read the log's end before sending them again";
                 Err((ProduceError::Unknown { message: message.into() }.into(), Vec::new()))

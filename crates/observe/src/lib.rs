@@ -8,6 +8,8 @@ pub mod alerts;
 mod call;
 mod crash;
 mod deprecated;
+#[doc(hidden)]
+pub mod hang;
 mod invalid_requests;
 mod mailbox;
 mod message;
@@ -23,6 +25,8 @@ mod tap;
 #[cfg(test)]
 mod tests;
 mod wait;
+#[doc(hidden)]
+pub mod waker_slab;
 
 pub use call::{Call, TraceContext};
 pub use crash::{

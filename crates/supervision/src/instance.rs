@@ -13,6 +13,7 @@ use super::{ActorRef, Admission, ExitReason, Load};
 use actix::dev::ContextFut;
 use actix::fut::{ActorStreamExt, wrap_stream};
 use actix::{ActorContext, AsyncContext, Context};
+use duramen_observe::hang::HangSignal;
 use duramen_observe::{CurrentActorMessage, MailboxLengthCounter, Reading, Recorder};
 use futures_channel::mpsc;
 use parking_lot::Mutex;
@@ -318,7 +319,13 @@ impl<A: Child> ActorInstanceStartArgs<A> {
             Ok((addr, actor)) => {
                 let generation = exit_guard.generation;
                 let account = Arc::clone(&state.account);
-                exit_guard.slot.publish(RunningActorHandles { generation, addr, account, mailbox });
+                exit_guard.slot.publish(RunningActorHandles {
+                    generation,
+                    addr,
+                    account,
+                    mailbox,
+                    hang_signal: HangSignal::current(),
+                });
                 let actor = Some(actor);
                 let killed = Some(killed);
                 Some(ActorInstanceFuture {

@@ -93,6 +93,7 @@ mod instance;
 mod instance_addr;
 mod path;
 mod policy;
+mod probe;
 mod reference;
 mod reply;
 mod run;
@@ -119,9 +120,11 @@ pub use fence::{Fence, FenceError, FenceToken, FencedDiskWriteGuard};
 pub use instance::Fault;
 pub use instance_addr::InstanceAddr;
 pub use path::ActorPath;
+#[doc(hidden)]
+pub use probe::ShardProbe;
 pub use reference::ActorRef;
 pub use reply::{Pending, Reply};
-pub use shard::{ActorThread, Shard, ShardThreads, thread_liveness};
+pub use shard::{ActorThread, Shard, ShardThreads};
 pub use slot::Permit;
 pub use spec::{
     Admission, Backoff, ChildSpec, Exhausted, Intensity, Order, Restart, Strategy, SupervisorSpec,

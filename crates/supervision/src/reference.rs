@@ -8,6 +8,7 @@ use super::status::State;
 use super::{ActorPath, Admission, AskError, Envelope, Load, Receives, Refused};
 use actix::prelude::SendError;
 use duramen_observe::Mail;
+use duramen_observe::hang::HangWatch;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -132,6 +133,18 @@ impl<A: Child> ActorRef<A> {
         let watched =
             |live: &RunningActorHandles<A>| Ok(live.mailbox.recorder().is_watched(M::NAME));
         self.slot.with_instance(false, watched).unwrap_or(true)
+    }
+
+    /// Returns whether the actor's thread is known to hang.
+    #[doc(hidden)]
+    pub fn is_thread_hung(&self) -> bool {
+        self.slot.with_hang_signal(|signal| signal.is_some_and(|signal| signal.is_raised()))
+    }
+
+    /// Returns a watch that ends the wait for a reply if the actor's thread hangs. Call this before sending the request.
+    #[doc(hidden)]
+    pub fn watch_thread(&self) -> HangWatch {
+        self.slot.with_hang_signal(HangWatch::new)
     }
 
     /// The actor's path.

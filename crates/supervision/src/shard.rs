@@ -2,12 +2,12 @@
 //! and replaced if it hangs.
 
 use actix_rt::{Arbiter, ArbiterHandle};
+use duramen_observe::hang::HangSignal;
 use parking_lot::Mutex;
 use std::cell::OnceCell;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use tokio::sync::watch;
 
 /// The thread that an actor runs on.
 #[derive(Clone, Debug)]
@@ -20,20 +20,12 @@ pub enum ActorThread {
 
 thread_local! {
     static FENCE: OnceCell<Arc<AtomicBool>> = const { OnceCell::new() };
-    static LIVENESS: OnceCell<watch::Sender<()>> = const { OnceCell::new() };
 }
 
 /// Returns whether the calling thread was abandoned because it hung. If such a thread resumes, its messages and replies
 /// must not be delivered.
 pub(super) fn thread_is_abandoned() -> bool {
     FENCE.with(|fence| fence.get().is_some_and(|fence| fence.load(Ordering::Acquire)))
-}
-
-/// Returns a channel that closes when the calling shard thread is abandoned or stopped, or `None` on any other thread.
-/// A hung thread runs no destructors, so the channels that its tasks own never close.
-#[doc(hidden)]
-pub fn thread_liveness() -> Option<watch::Sender<()>> {
-    LIVENESS.with(|liveness| liveness.get().cloned())
 }
 
 /// An event loop on a thread that several actors share. The thread is replaced when it hangs.
@@ -58,8 +50,13 @@ struct ArbiterThread {
     fence: Arc<AtomicBool>,
     /// The number of times a supervised task was polled on this thread.
     polls: Arc<AtomicU64>,
-    /// Keeps the channel of [`thread_liveness`] open.
-    _liveness: watch::Receiver<()>,
+    hang_signal: Arc<HangSignal>,
+}
+
+impl Drop for ArbiterThread {
+    fn drop(&mut self) {
+        self.hang_signal.mark_gone();
+    }
 }
 
 impl Shard {
@@ -105,6 +102,13 @@ impl Shard {
             thread
         });
         (generation, thread.arbiter.handle())
+    }
+
+    /// Returns the handle and the signal of the shard's thread, without starting one.
+    pub(super) fn running(&self) -> Option<(ArbiterHandle, Arc<HangSignal>)> {
+        let current = self.current.lock();
+        let thread = current.thread.as_ref()?;
+        Some((thread.arbiter.handle(), Arc::clone(&thread.hang_signal)))
     }
 
     /// Returns the counter of task polls on the shard's thread, which shows the watchdog that the thread is not hung.
@@ -218,14 +222,15 @@ fn start(name: &str, threads: Arc<ShardThreadTracker>) -> ArbiterThread {
     let fence = Arc::new(AtomicBool::new(false));
     let mine = Arc::clone(&fence);
     let name = name.to_owned();
-    let (sender, receiver) = watch::channel(());
+    let hang_signal = Arc::new(HangSignal::default());
+    let own_signal = Arc::clone(&hang_signal);
     arbiter.spawn_fn(move || {
         name_thread(&name);
         threads.newest.store(system_id().unwrap_or(0), Ordering::Relaxed);
         FENCE.with(|fence| fence.set(mine)).expect("a new thread has no fence yet");
-        LIVENESS.with(|liveness| liveness.set(sender)).expect("a new thread has no channel yet");
+        own_signal.attach();
     });
-    ArbiterThread { arbiter, fence, polls: Arc::default(), _liveness: receiver }
+    ArbiterThread { arbiter, fence, polls: Arc::default(), hang_signal }
 }
 
 /// Returns the OS id of the calling thread.

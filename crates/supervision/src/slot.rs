@@ -11,6 +11,8 @@ use super::{ActorPath, Admission, ExitReason, Load, Refused};
 use actix::Addr;
 use arc_swap::ArcSwapOption;
 use duramen_model::Clock;
+use duramen_observe::hang::HangSignal;
+use duramen_observe::waker_slab::WakerSlab;
 use duramen_observe::{Hub, MailboxLengthCounter, Recorder};
 use parking_lot::{Mutex, MutexGuard};
 use std::cell::Cell;
@@ -125,8 +127,8 @@ impl InFlightRequests {
     pub(super) fn end(&self) {
         self.close();
         self.ended.store(true, Ordering::Release);
-        let wakers = std::mem::take(&mut self.waiters.lock().wakers);
-        wakers.into_iter().flatten().for_each(Waker::wake);
+        let wakers = self.waiters.lock().take_all();
+        wakers.into_iter().for_each(Waker::wake);
     }
 
     /// Registers the waker of a caller that awaits a reply, so that `end` can wake it. Returns a key, which the caller
@@ -151,34 +153,6 @@ impl Drop for SimulatedMailboxLoadGuard {
     fn drop(&mut self) {
         self.account.messages.fetch_sub(self.messages, Ordering::AcqRel);
         self.account.bytes.fetch_sub(self.bytes, Ordering::AcqRel);
-    }
-}
-
-/// A slab of wakers, whose keys are reused.
-#[derive(Default)]
-struct WakerSlab {
-    wakers: Vec<Option<Waker>>,
-    free: Vec<usize>,
-}
-
-impl WakerSlab {
-    fn put(&mut self, key: Option<usize>, waker: &Waker) -> usize {
-        let key = key.or_else(|| self.free.pop()).unwrap_or(self.wakers.len());
-        if key >= self.wakers.len() {
-            self.wakers.resize(key + 1, None);
-        }
-        match &mut self.wakers[key] {
-            Some(known) => known.clone_from(waker),
-            vacant => *vacant = Some(waker.clone()),
-        }
-        key
-    }
-
-    fn remove(&mut self, key: usize) {
-        if let Some(waker) = self.wakers.get_mut(key) {
-            *waker = None;
-            self.free.push(key);
-        }
     }
 }
 
@@ -339,6 +313,7 @@ pub(super) struct RunningActorHandles<A: Child> {
     pub(super) addr: Addr<A>,
     pub(super) account: Arc<InFlightRequests>,
     pub(super) mailbox: Arc<MailboxLengthCounter>,
+    pub(super) hang_signal: Option<Arc<HangSignal>>,
 }
 
 /// The state that all references to an actor share.
@@ -374,6 +349,15 @@ impl<A: Child> ActorSlot<A> {
     /// Makes the instance of the given generation unreachable. A newer instance is not affected.
     pub(super) fn retract(&self, generation: u64) {
         self.live.rcu(|live| live.clone().filter(|live| live.generation != generation));
+    }
+
+    /// Calls `with` on the signal of the shard thread that runs the current instance, if there is one.
+    pub(super) fn with_hang_signal<T>(
+        &self,
+        with: impl FnOnce(Option<&Arc<HangSignal>>) -> T,
+    ) -> T {
+        let live = self.live.load();
+        with(live.as_ref().and_then(|live| live.hang_signal.as_ref()))
     }
 
     /// Calls `with` on the actor's current instance. An instance that is about to stop rejects the call, unless

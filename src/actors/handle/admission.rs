@@ -50,7 +50,15 @@ impl PartitionHandle {
         if let Some(reason) = &self.read_only {
             return Err(ProduceError::ReadOnly { message: reason.to_string() });
         }
-        if self.inner.published.is_follower() { Err(self.not_leader()) } else { Ok(()) }
+        if self.inner.published.is_follower() {
+            return Err(self.not_leader());
+        }
+        if self.is_thread_hung() {
+            self.count_rejection(RefusedFor::Restarting);
+            let message = "the partition's thread hangs; nothing was stored: try again".into();
+            return Err(ProduceError::Restarting { message, retry_after: RETRY_AFTER });
+        }
+        Ok(())
     }
 
     pub(super) fn send_proposal<M: Mail>(&self, proposal: M) -> Result<(), ProduceError>

@@ -188,6 +188,10 @@ impl PartitionHandle {
         self.inner.raft.restarts()
     }
 
+    pub(crate) fn is_thread_hung(&self) -> bool {
+        self.inner.raft.is_thread_hung()
+    }
+
     pub fn published(&self) -> &Arc<Published> {
         &self.inner.published
     }
@@ -226,6 +230,7 @@ impl PartitionHandle {
         if let Some(plugins) = inner.plugins.get()
             && !matches!(body, ProposalBody::Marker(_))
         {
+            let thread = inner.raft.watch_thread();
             let pushed = plugins.push(body, bytes).unwrap_or_else(|| {
                 // The plugin actor is not running. A partition's actors stop together, so try to get admitted by the
                 // raft actor, whose error tells the producer why.
@@ -233,9 +238,14 @@ impl PartitionHandle {
                 let message = "the partition is starting; nothing was stored".into();
                 Err(ProduceError::Restarting { message, retry_after: RETRY_AFTER })
             });
-            return Ok(pushed?);
+            return Ok(pushed?.watching(thread));
         }
         self.propose_to_raft(body, bytes, None)
+    }
+
+    fn ack_channel(&self) -> (AckSender, PendingAck) {
+        let (reply, pending) = PendingAck::channel();
+        (reply, pending.watching(self.inner.raft.watch_thread()))
     }
 
     fn propose_to_raft(
@@ -250,7 +260,7 @@ impl PartitionHandle {
             // Small records take several times their encoded size.
             permit.memory.resize(bytes + size_of_val(records.as_slice()));
         }
-        let (reply, pending) = PendingAck::channel();
+        let (reply, pending) = self.ack_channel();
         self.send_proposal(Propose { body, bytes, answer: reply, permit, position })?;
         Ok(pending)
     }
@@ -548,11 +558,12 @@ impl PartitionApi for PartitionHandle {
         }
         let unavailable = |message| ReadError::Unavailable { message, retry_after: RETRY_AFTER };
         let (reply, response) = oneshot::channel();
+        let thread = self.inner.raft.watch_thread();
         self.inner
             .raft
             .tell(ReadIndex { answer: reply })
             .map_err(|refused| unavailable(refused.to_string()))?;
-        response.await.unwrap_or_else(|_| {
+        thread.receive(response).await.unwrap_or_else(|| {
             Err(unavailable("the partition stopped before it confirmed the read index".into()))
         })
     }

@@ -62,8 +62,10 @@ impl PartitionHandle {
         self.readable()?;
         let unavailable = |message| ReadError::Unavailable { message, retry_after: RETRY_AFTER };
         let (response_tx, response_rx) = oneshot::channel();
+        let thread = self.inner.raft.watch_thread();
         let sent = self.inner.raft.tell(ListProducers { answer: response_tx });
         sent.map_err(|refused| unavailable(refused.to_string()))?;
-        response_rx.await.map_err(|_| unavailable("the partition is being recovered".into()))
+        let producers = thread.receive(response_rx).await;
+        producers.ok_or_else(|| unavailable("the partition is being recovered".into()))
     }
 }

@@ -88,10 +88,10 @@ impl Peers {
         self.peers.read().keys().copied().collect()
     }
 
-    /// Returns whether this node has a connection to the peer `node`, and the peer has accepted it. See
-    /// [`Connections::reaches`].
+    /// Returns whether this node has a connection to the peer `node`, the peer has accepted it, and its replicator's
+    /// thread does not hang. See [`Connections::reaches`].
     pub fn reaches(&self, node: NodeId) -> bool {
-        self.of(node).is_some_and(|peer| peer.outbox.is_connected())
+        self.of(node).is_some_and(|peer| peer.outbox.is_connected() && !peer.actor.is_thread_hung())
     }
 
     /// Returns whether this node runs a replicator for the peer `node`, but is not connected to that peer. See

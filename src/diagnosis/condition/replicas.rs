@@ -35,6 +35,7 @@ pub(super) fn add_failures(replicas: &[HostedReplica], condition: &mut NodeSelfR
 fn has_failed(replica: &PartitionHandle) -> bool {
     matches!(replica.state().0, PartitionState::Quarantined | PartitionState::Restarting)
         || replica.published().is_unopened()
+        || replica.is_thread_hung()
 }
 
 /// Rounds a size down, so that not every append changes the node's report.

@@ -1,15 +1,14 @@
-//! Detects a blocked shard thread on which the whole node depends: thread 0, or the thread of a replicator. The
-//! replicators on other threads keep sending heartbeats, so Raft would leave the node's leaders in office.
+//! Probes the shard threads, so that requests stop waiting for one that hangs. The whole node depends on thread 0 and on
+//! those of the replicators. If one of them hangs, the others keep sending heartbeats, so Raft would keep the leaders.
 
 use crate::replicas::shards::NodeShardThreads;
 use duramen_ops::settings::Settings;
-use duramen_supervision::{ActorThread, Shard};
+use duramen_supervision::ShardProbe;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// A thread that leaves a probe waiting for less than this may just be busy.
-const BLOCKED_AFTER_MIN: Duration = Duration::from_secs(1);
+/// Telling a hung thread from a slow one takes two measurements.
+const BLOCKED_AFTER_MIN: Duration = super::MEASURE_INTERVAL.saturating_mul(2);
 
 /// The duties of the node whose thread is blocked.
 #[derive(Debug, Default)]
@@ -30,47 +29,22 @@ impl ShardProbes {
     /// A thread counts as blocked after the time in which followers would replace a silent leader.
     pub fn new(settings: &Settings) -> Self {
         let election_timeout = settings.cluster.tick * settings.cluster.election_ticks;
-        Self { blocked_after: BLOCKED_AFTER_MIN.max(2 * election_timeout), latest: BTreeMap::new() }
+        Self { blocked_after: BLOCKED_AFTER_MIN.max(election_timeout), latest: BTreeMap::new() }
     }
 
     pub fn observe(&mut self, shards: &NodeShardThreads, now: Duration) -> BlockedDuties {
-        let mut probed = shards.replicator_shards();
         let mut blocked = BlockedDuties::default();
-        // If thread 0 runs all replicators, the heartbeats stop with it.
-        if probed.iter().all(|number| *number == 0) {
+        // A single thread takes the connections and the heartbeats with it.
+        if shards.count() == 1 {
             return blocked;
         }
-        probed.insert(0);
-        for number in probed {
-            if let ActorThread::Shard(shard) = shards.thread(number)
-                && self.latest.entry(number).or_default().observe(&shard, now) >= self.blocked_after
-            {
-                blocked.serving |= number == 0;
-                blocked.replication |= number != 0;
+        let replicators = shards.replicator_shards();
+        for (number, shard) in shards.iter().enumerate() {
+            if self.latest.entry(number).or_default().check(shard, self.blocked_after, now) {
+                blocked.serving |= number == 0 && !replicators.is_empty();
+                blocked.replication |= number != 0 && replicators.contains(&number);
             }
         }
         blocked
-    }
-}
-
-/// An empty task on a shard thread.
-#[derive(Debug, Default)]
-struct ShardProbe {
-    thread_generation: u64,
-    sent_at: Duration,
-    /// Alive until the task has run.
-    pending: Weak<()>,
-}
-
-impl ShardProbe {
-    /// Returns how long the probe has been waiting. Sends the next one once it has run, or its thread was replaced.
-    fn observe(&mut self, shard: &Shard, now: Duration) -> Duration {
-        let (thread_generation, thread) = shard.current();
-        if self.pending.strong_count() == 0 || self.thread_generation != thread_generation {
-            let token = Arc::new(());
-            *self = Self { thread_generation, sent_at: now, pending: Arc::downgrade(&token) };
-            thread.spawn_fn(move || drop(token));
-        }
-        now.saturating_sub(self.sent_at)
     }
 }

@@ -20,6 +20,7 @@ use duramen_api::partition::{Partition, PartitionApi, ReadError};
 use duramen_api::readers::Reader;
 use duramen_metadata::knob;
 use duramen_model::{Clock, Offset, Record, Term};
+use duramen_observe::hang::{HangSignal, HangWatch};
 use duramen_observe::{Answer, Handled, MailLoad, Receipt, Recorder, Stamp};
 use leader::ServiceLeader;
 use std::sync::Arc;
@@ -79,8 +80,8 @@ impl<S: ServiceStateMachine> ServiceReplicaRequest<S> {
 pub struct ServiceHandle<S: ServiceStateMachine> {
     requests: mpsc::Sender<ServiceReplicaRequest<S>>,
     recorder: ServiceFlightRecorder,
-    /// Closes when the service's thread is abandoned because it hangs.
-    thread_liveness: Option<watch::Sender<()>>,
+    /// The signal of the service's thread.
+    hang_signal: Option<Arc<HangSignal>>,
 }
 
 impl<S: ServiceStateMachine> Clone for ServiceHandle<S> {
@@ -88,7 +89,7 @@ impl<S: ServiceStateMachine> Clone for ServiceHandle<S> {
         Self {
             requests: self.requests.clone(),
             recorder: self.recorder.clone(),
-            thread_liveness: self.thread_liveness.clone(),
+            hang_signal: self.hang_signal.clone(),
         }
     }
 }
@@ -100,13 +101,6 @@ impl<S: ServiceStateMachine> PartialEq for ServiceHandle<S> {
 }
 
 impl<S: ServiceStateMachine> ServiceHandle<S> {
-    /// Makes requests fail once `thread_liveness` closes, instead of waiting for a hung thread for ever.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn with_thread_liveness(self, thread_liveness: Option<watch::Sender<()>>) -> Self {
-        Self { thread_liveness, ..self }
-    }
-
     /// Sends a request to the service, and waits for the response.
     ///
     /// # Errors
@@ -146,18 +140,13 @@ impl<S: ServiceStateMachine> ServiceHandle<S> {
         self.receive(receiver).await.ok_or(ServiceUnavailable::NotLeader)
     }
 
-    /// Waits for a response. Returns `None` if the service has stopped, or its thread was abandoned.
+    /// Waits for a response. Returns `None` if the service has stopped, or its thread hangs.
     async fn receive<T>(&self, receiver: oneshot::Receiver<T>) -> Option<T> {
-        let Some(liveness) = &self.thread_liveness else { return receiver.await.ok() };
-        tokio::select! {
-            biased;
-            response = receiver => response.ok(),
-            () = liveness.closed() => None,
-        }
+        HangWatch::new(self.hang_signal.as_ref()).receive(receiver).await
     }
 
     fn send(&self, request: ServiceReplicaRequest<S>) -> Result<(), ServiceUnavailable> {
-        if self.thread_liveness.as_ref().is_some_and(watch::Sender::is_closed) {
+        if self.hang_signal.as_deref().is_some_and(HangSignal::is_raised) {
             return Err(ServiceUnavailable::NotLeader);
         }
         self.requests.try_send(request).map_err(|refused| match refused {
@@ -182,15 +171,18 @@ impl<S: ServiceStateMachine> Drop for ServiceRequestReceiver<S> {
     }
 }
 
-/// Creates the channel that connects front ends with a service.
+/// Creates the channel that connects front ends with a service. Call this on the thread that runs the service.
 #[must_use]
 pub fn channel<S: ServiceStateMachine>(
     recorder: Option<Arc<Recorder>>,
 ) -> (ServiceHandle<S>, ServiceRequestReceiver<S>) {
     let (sender, receiver) = mpsc::channel(QUEUED_REQUESTS_MAX);
     let recording = ServiceFlightRecorder(recorder);
-    let handle =
-        ServiceHandle { requests: sender, recorder: recording.clone(), thread_liveness: None };
+    let handle = ServiceHandle {
+        requests: sender,
+        recorder: recording.clone(),
+        hang_signal: HangSignal::current(),
+    };
     (handle, ServiceRequestReceiver(receiver, recording))
 }
 

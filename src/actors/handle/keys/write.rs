@@ -10,7 +10,7 @@ use crate::log::batch::BatchBuilder;
 use crate::partition::table::{KeyHash, KeyLookupResult, Table};
 use duramen_api::confirm::confirm_leadership;
 use duramen_api::keys::{KeyValueRequestError, KeyWriteOutcome, KeyWriteRequest};
-use duramen_api::partition::{PartitionApi, PendingAck, ProduceError};
+use duramen_api::partition::{PartitionApi, ProduceError};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
@@ -40,7 +40,8 @@ impl PartitionHandle {
         loop {
             self.check_writable()?;
             let body = self.apply_record_rules(ProposalBody::Resumed(batch.clone()))?;
-            let (reply, pending) = PendingAck::channel();
+            let (reply, pending) = self.ack_channel();
+            let thread = self.inner.raft.watch_thread();
             let (unmet, unmet_receiver) = oneshot::channel();
             let propose =
                 Propose { body, bytes, answer: reply, permit: self.admit(bytes)?, position: None };
@@ -48,15 +49,15 @@ impl PartitionHandle {
                 propose,
                 precondition: KeyWritePrecondition { key, condition, unmet },
             })?;
-            match unmet_receiver.await {
-                Err(_) => return Ok(KeyWriteOutcome::Stored(pending.await?)),
-                Ok(UnmetPrecondition { found: Some(KeyLookupResult::Known(current)), term }) => {
+            match thread.receive(unmet_receiver).await {
+                None => return Ok(KeyWriteOutcome::Stored(pending.await?)),
+                Some(UnmetPrecondition { found: Some(KeyLookupResult::Known(current)), term }) => {
                     let confirmed = confirm_leadership(self, term).await;
                     confirmed
                         .map_err(|_| retriable_error("no majority has confirmed this leader"))?;
                     return Ok(KeyWriteOutcome::Conflict(current));
                 }
-                Ok(_) => self.until_known(table, key, until).await?,
+                Some(_) => self.until_known(table, key, until).await?,
             }
         }
     }

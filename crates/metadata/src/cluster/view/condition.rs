@@ -23,7 +23,7 @@ pub struct NodeSelfReportedHealth {
     pub is_on_probation: bool,
     /// The actor names of the client ports that are quarantined.
     pub ports_out_of_service: BTreeSet<String>,
-    /// The Raft groups whose replica on the node is quarantined, has crashed, or cannot open its log.
+    /// The Raft groups whose replica on the node is quarantined, has crashed, hangs, or cannot open its log.
     pub failed_replicas: BTreeSet<GroupId>,
     /// The Raft groups whose replica on the node has damaged files.
     pub damaged_replicas: BTreeSet<GroupId>,
@@ -59,7 +59,7 @@ pub enum NodeImpairment {
     FullDisk,
     /// The disk has stalled, so the partitions that the node leads acknowledge nothing.
     StalledDisk,
-    /// The replica is quarantined, has crashed, or cannot open its log.
+    /// The replica is quarantined, has crashed, hangs, or cannot open its log.
     FailedReplica,
 }
 
