@@ -86,6 +86,7 @@ class Application:
 
     def __init__(self, client: Client, cluster: Cluster, directory: Path, stack: ExitStack) -> None:
         self.client, self.cluster, self.stack = client, cluster, stack
+        self.bootstrap = cluster.addresses("kafka")
         self.errors = directory / f"{client.name}.errors"
         self.topics = {it: name_at(f"{client.name}-{it}", 0 if it == "forgotten" else 1) for it in SITUATIONS}
         self.topics["plain"] = client.name
@@ -97,7 +98,7 @@ class Application:
 
     def start(self, command: str, situation: str) -> Running:
         group = name_at(self.client.name, 0)
-        line = command.format(nodes=self.cluster.addresses("kafka"), topic=self.topics[situation], group=group)
+        line = command.format(nodes=self.bootstrap, topic=self.topics[situation], group=group)
         return self.stack.enter_context(running(line, self.errors))
 
     def start_transactional(self, situation: str) -> Running:
@@ -142,6 +143,10 @@ class Application:
         assert error, f"{self.client.name} has committed in the situation `{situation}`"
         if not first_error(program, "abort", *transaction):
             return f"continues after an abort ({error})"
+        if self.client.name == "franz-go":
+            # As the runbook says. franz-go gives up after two dead addresses in a row, also with Apache Kafka.
+            remaining = (node for node in self.cluster.nodes if node.process.poll() is None)
+            self.bootstrap = ",".join(node.addresses["kafka"] for node in remaining)
         succeed(self.start_transactional(situation), "init", *transaction)
         return f"needs a restart ({error})"
 
