@@ -1,6 +1,8 @@
 //! A partition in memory. It keeps the contract of `PartitionApi`, and fails or waits when a test says so.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use duramen::api::current_topic::FreshOrStaleTopicMetadata;
+use duramen::api::keys::KeyValueRequestError;
 use duramen::api::partition::{
     Ack, AckSender, Chunk, PartitionApi, PartitionState, PartitionStatus, PendingAck, ProduceError,
     ReadError, ReplicaRole,
@@ -284,6 +286,19 @@ impl PartitionApi for MemoryPartition {
         };
         let wanted = all.filter(|(offset, _)| *offset >= from);
         Ok(wanted.take(max_records).take_while(fits).collect())
+    }
+
+    async fn read_keys(
+        &self,
+        keys: &[Bytes],
+        _: FreshOrStaleTopicMetadata,
+    ) -> Result<Vec<Option<(Offset, Record)>>, KeyValueRequestError> {
+        let read = self.read_records(self.start_offset(), usize::MAX, usize::MAX).await;
+        let records = read.map_err(KeyValueRequestError::Read)?;
+        let newest = |key: &Bytes| {
+            records.iter().rfind(|(_, record)| record.key.as_deref() == Some(&key[..])).cloned()
+        };
+        Ok(keys.iter().map(newest).collect())
     }
 
     async fn find_time(&self, at: Timestamp) -> Result<Offset, ReadError> {

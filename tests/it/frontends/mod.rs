@@ -7,6 +7,7 @@ mod browsers;
 mod echo;
 mod forwarding;
 mod grpc_duramen;
+mod grpc_keys;
 mod grpc_port;
 mod grpc_proglog;
 mod http_people;

@@ -19,6 +19,7 @@ use duramen::observe::{Instruments, InvalidRequestLog};
 use duramen::wire::pb::duramen::v1::log_client::LogClient as DuramenClient;
 use duramen::wire::pb::log::v1::log_client::LogClient as ProglogClient;
 use duramen::wire::peer::PeerProof;
+use duramen_metadata::access::Gate;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use tokio::task::JoinHandle;
@@ -30,6 +31,7 @@ pub const NOW_MS: i64 = 1_700_000_000_000;
 pub struct Server {
     pub partition: MemoryPartition,
     pub topics: MemoryTopics,
+    pub gate: Gate,
     pub address: SocketAddr,
     pub readiness: Arc<ReportedReadiness>,
     pub counters: Arc<ConnectionCounters>,
@@ -70,7 +72,19 @@ impl Server {
         let metrics = backend.instruments.metrics.protocol(&PROTOCOL);
         let readiness = Arc::<ReportedReadiness>::default();
         let reported = Arc::clone(&readiness) as Arc<dyn ReadinessReporter>;
-        let backend = FrontendDependencies { readiness: reported, quotas, ..backend };
+        let gate = Gate::default();
+        let authenticator = Authenticator::new(
+            gate.clone(),
+            Default::default(),
+            PeerProof::default(),
+            false,
+            Arc::clone(&backend.clock),
+            None,
+            backend.logger.clone(),
+        );
+        authenticator.release_clients();
+        let backend =
+            FrontendDependencies { readiness: reported, quotas, authenticator, ..backend };
         let (drain_switch, drain) = GracefulShutdownSignal::channel();
         let frontend = GrpcFrontend {
             backend,
@@ -83,7 +97,7 @@ impl Server {
         };
         let serving = tokio::spawn(frontend.serve(socket, drain));
         let drain = drain_switch;
-        Self { partition, topics, address, readiness, counters, metrics, drain, serving }
+        Self { partition, topics, gate, address, readiness, counters, metrics, drain, serving }
     }
 
     /// How many requests of a method ended so.

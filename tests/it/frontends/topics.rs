@@ -10,7 +10,7 @@ use duramen::api::topics::{
     ClusterTopology, LocalOrRemotePartition, NodeEndpoint, PartitionLeaderAndReplicas,
     RemotePartitionLocation, TopicError, TopicView, TopicsApi,
 };
-use duramen::model::{NodeId, ReplicaId, Term, TopicName};
+use duramen::model::{NodeId, Offset, ReplicaId, Term, TopicName};
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -24,6 +24,7 @@ struct State {
     partitions: BTreeMap<PartitionKey, Option<MemoryPartition>>,
     leaders: BTreeMap<PartitionKey, LeaderHint>,
     nodes: Vec<NodeEndpoint>,
+    pending_change: Option<Box<dyn FnOnce() + Send>>,
 }
 
 /// The test double.
@@ -60,6 +61,11 @@ impl MemoryTopics {
         let rpc_addr = rpc_addr.to_owned();
         let hint = LeaderHint { node, rpc_addr, term: Term(4) };
         self.0.lock().unwrap().leaders.insert((topic.to_owned(), partition), hint);
+    }
+
+    /// Makes the next confirmation of the catalogue yield once, and then call `change`.
+    pub fn change_during_confirmation(&self, change: impl FnOnce() + Send + 'static) {
+        self.0.lock().unwrap().pending_change = Some(Box::new(change));
     }
 
     /// From now on no leader of the partition is known.
@@ -186,6 +192,20 @@ impl TopicsApi for MemoryTopics {
     }
 
     fn confirm_catalogue(&self) -> Answering<()> {
-        Box::pin(std::future::ready(Ok(())))
+        let change = self.0.lock().unwrap().pending_change.take();
+        Box::pin(async move {
+            if let Some(change) = change {
+                tokio::task::yield_now().await;
+                change();
+            }
+            Ok(())
+        })
+    }
+
+    fn deleted_before(&self, topic: &str, partition: u32) -> Offset {
+        match self.partition(topic, partition) {
+            Ok(LocalOrRemotePartition::Here(here)) => here.start_offset(),
+            _ => Offset(0),
+        }
     }
 }
