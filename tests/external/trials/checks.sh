@@ -53,8 +53,9 @@ check_costs() { # [ROW…]
   PYTHONPATH=$PYTHONPATH:$trials python3 -m costs "$duramen" "$load" "$baseline" "$@"
 }
 
-# Compares the failover time of busy, rarely written and idle partitions with an earlier build. Takes two minutes.
-check_failover() { # BEFORE [--rounds N]
+# Compares the failover time of busy, rarely written and idle partitions with an earlier build. Takes six minutes,
+# and needs permission to ptrace its own nodes.
+check_failover() { # BEFORE [--rounds N] [--faults NAME...]
   python_tools
   unset_duramen_variables
   python $trials/failover.py "$duramen" "$@"

@@ -1,31 +1,40 @@
-"""Compares how fast two builds replace the leaders of a node that is killed or frozen.
+"""Compares how fast two builds replace the leaders of a node that is killed or frozen, or has a hung shard thread.
 
 The node leads partitions that are busy, that get one record a second, and that are idle. The time of each partition
-runs from the signal until the node that leads it next has logged its election. Run by .ci/check failover.
+runs from the fault until the node that leads it next has logged its election. Run by .ci/check failover.
 """
 
 import argparse
+import ctypes
 import json
+import os
 import re
 import signal
 import statistics
 import tempfile
 import time
 from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import contextmanager
 from datetime import datetime
 from pathlib import Path
 
 from confluent_kafka import Producer
 from nodes import Cluster, Node, wait
 
-from commands import run
+from commands import ask, run
 
 PARTITIONS = 24
 STEPS_PER_SECOND = 24
 # Long enough for the partitions without records to go idle.
 LOAD_SECONDS = 4
 TOPICS = ("busy", "once-a-second", "idle")
-FAULTS = {"killed": signal.SIGKILL, "frozen": signal.SIGSTOP}
+SIGNALS = {"killed": signal.SIGKILL, "frozen": signal.SIGSTOP}
+SHARDS = 4
+# Thread 0 accepts connections, thread 1 has no further duty, and thread 3 runs a replicator.
+HUNG_SHARDS = {f"hung-{shard}": shard for shard in (0, 1, 3)}
+FAULTS = [*SIGNALS, *HUNG_SHARDS]
+PTRACE_SEIZE, PTRACE_INTERRUPT, PTRACE_DETACH = 0x4206, 0x4207, 17
 # Election timeouts are random, and so is the phase of a connection's pings.
 TOLERANCE_FACTOR = 1.25
 TOLERANCE_SECONDS = 0.1
@@ -51,19 +60,56 @@ def elections(node: Node) -> list[tuple[float, str]]:
     return won
 
 
-def fail_over(cluster: Cluster, fault: signal.Signals) -> dict[str, float]:
-    """Sends a signal to the last node, and returns the failover time of each partition that it led."""
-    *survivors, victim = cluster.nodes
-    began = time.time()
-    victim.process.send_signal(fault)
+def ptrace(request: int, thread: int) -> None:
+    if ctypes.CDLL(None, use_errno=True).ptrace(request, thread, None, None) == -1:
+        raise OSError(ctypes.get_errno(), "ptrace failed on a thread of the node")
+
+
+@contextmanager
+def injected(victim: Node, fault: str) -> Iterator[float]:
+    """Applies a fault to a node, and yields its time."""
+    if fault in SIGNALS:
+        began = time.time()
+        victim.process.send_signal(SIGNALS[fault])
+        yield began
+        return
+    name = f"duramen-shard-{HUNG_SHARDS[fault]}\n"
+    tasks = Path(f"/proc/{victim.process.pid}/task").iterdir()
+    # A thread that a shard has just started has the same name.
+    thread = min(int(task.name) for task in tasks if (task / "comm").read_text() == name)
+    ptrace(PTRACE_SEIZE, thread)  # A signal would stop all threads.
+    ptrace(PTRACE_INTERRUPT, thread)
+    os.waitpid(thread, 0)
+    try:
+        yield time.time()
+    finally:
+        ptrace(PTRACE_DETACH, thread)
+
+
+def affected_partitions(victim: Node, fault: str) -> set[str]:
+    """Returns the partitions that need an election after the fault, if the node leads them."""
+    hung = HUNG_SHARDS.get(fault)
+    affected = set()
+    for actor in ask(victim, "ps", "raft")["places"]:
+        if found := re.search(r"partitions/(([^/]+)/\d+)/raft", actor["path"]):
+            # Without thread 0, no producer can connect to the node's other leaders either.
+            is_unreachable = hung == 0 and found[2] in ("busy", "once-a-second")
+            if hung is None or actor["shard"] == hung or is_unreachable:
+                affected.add(found[1])
+    return affected
+
+
+def fail_over(cluster: Cluster, began: float, affected: set[str]) -> dict[str, float]:
+    """Returns the failover time of each affected partition that the last node led."""
+    victim = cluster.nodes[-1]
     history = sorted((at, partition, node.name) for node in cluster.nodes for at, partition in elections(node))
     leaders = {partition: name for at, partition, name in history if at < began}
-    orphans = {partition for partition, name in leaders.items() if name == victim.name}
+    orphans = {partition for partition, name in leaders.items() if name == victim.name} & affected
     seconds: dict[str, float] = {}
 
     def has_failed_over() -> bool:
         time.sleep(0.5)  # Reading the logs more often would slow the elections.
-        for at, partition in sorted(election for node in survivors for election in elections(node)):
+        for at, partition in sorted(election for node in cluster.nodes for election in elections(node)):
             if partition in orphans and at >= began:
                 seconds.setdefault(partition, at - began)
         return len(seconds) == len(orphans)
@@ -72,7 +118,8 @@ def fail_over(cluster: Cluster, fault: signal.Signals) -> dict[str, float]:
     return seconds
 
 
-def measure(duramen: str, fault: signal.Signals, extra_steps: int) -> dict[str, float]:
+def measure(duramen: str, fault: str, extra_steps: int) -> dict[str, float]:
+    os.environ["DURAMEN_NODE_SHARDS"] = str(SHARDS if fault in HUNG_SHARDS else 1)
     with (
         tempfile.TemporaryDirectory(dir="/dev/shm") as directory,
         Cluster(duramen, Path(directory), 3, "--log=debug") as cluster,
@@ -80,9 +127,11 @@ def measure(duramen: str, fault: signal.Signals, extra_steps: int) -> dict[str, 
         for topic in TOPICS:
             run(cluster.nodes[0], "topic", "create", topic, f"--partitions={PARTITIONS}")
         cluster.until_healthy()
+        affected = affected_partitions(cluster.nodes[-1], fault)
         producer = Producer({"bootstrap.servers": cluster.addresses("kafka"), "log_level": 0})
         produce(producer, LOAD_SECONDS * STEPS_PER_SECOND + extra_steps)
-        return fail_over(cluster, fault)
+        with injected(cluster.nodes[-1], fault) as began:
+            return fail_over(cluster, began, affected)
 
 
 def main() -> None:
@@ -90,14 +139,15 @@ def main() -> None:
     parser.add_argument("duramen")
     parser.add_argument("before", help="the build to compare with")
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--faults", nargs="+", choices=FAULTS, default=FAULTS)
     args = parser.parse_args()
     slower = []
-    for name, fault in FAULTS.items():
+    for name in args.faults:
         samples = defaultdict(list)
         for number in range(args.rounds):
             for build, program in (("before", args.before), ("now", args.duramen)):
                 # Each round meets another phase of the nodes' timers.
-                for partition, seconds in measure(program, fault, number * STEPS_PER_SECOND // args.rounds).items():
+                for partition, seconds in measure(program, name, number * STEPS_PER_SECOND // args.rounds).items():
                     samples[build, partition.split("/")[0]].append(seconds)
         for topic in TOPICS:
             before = statistics.median(samples["before", topic])
