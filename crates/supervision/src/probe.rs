@@ -5,7 +5,7 @@ use super::slow_threads::{SlowThreadDetector, ThreadSamples};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// A busy thread has this many times as long to respond as a sleeping one.
+/// A thread that is computing may use this many times the timeout in CPU time.
 const BUSY_FACTOR: u32 = 2;
 
 /// An empty task on a shard thread.
@@ -18,7 +18,7 @@ pub struct ShardProbe {
 }
 
 impl ShardProbe {
-    /// Returns whether the thread is unresponsive. Sends the next probe once the last one has run.
+    /// Returns whether the thread hangs. Sends the next probe once the last one has run.
     ///
     /// The signal is not raised for a thread that is only overloaded or short of CPU time, because its replies will come.
     pub fn check(&mut self, shard: &Shard, timeout: Duration, now: Duration) -> bool {
@@ -33,12 +33,30 @@ impl ShardProbe {
         if has_progressed {
             self.slow_thread = SlowThreadDetector::default();
         }
-        let busy_timeout = timeout * BUSY_FACTOR;
-        let is_slow = self.slow_thread.check(shard, busy_timeout, &mut ThreadSamples::default());
+        let cpu_time_max = timeout * BUSY_FACTOR;
+        let is_slow = self.slow_thread.check(shard, cpu_time_max, &mut ThreadSamples::default());
         let waited = now.saturating_sub(self.sent_at);
         if waited >= timeout && !has_progressed && !is_slow {
             signal.mark_hung();
         }
-        signal.is_raised() || waited >= busy_timeout
+        signal.is_raised()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_thread_that_still_polls_its_actors_does_not_hang_however_late_the_probe_is() {
+        let _system = actix_rt::System::new();
+        let shard = Shard::new("overloaded");
+        let (_release, released) = std::sync::mpsc::channel::<()>();
+        shard.current().1.spawn_fn(move || released.recv().unwrap_or_default());
+        let mut probe = ShardProbe::default();
+        for second in 0..10 {
+            shard.polls().fetch_add(1, Ordering::Release);
+            assert!(!probe.check(&shard, Duration::from_secs(1), Duration::from_secs(second)));
+        }
     }
 }

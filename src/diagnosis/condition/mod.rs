@@ -168,7 +168,8 @@ impl NodeConditionMonitor {
             status.services_memory = Some(MemoryPoolStatus::of(&self.context.memory.services));
             let (missing_links, is_not_serving) =
                 self.compare_with_peers(&mut status, runs_services);
-            let blocked = probes.observe(&self.context.shards, now);
+            let is_starved = self.context.leadership.is_starved();
+            let blocked = probes.observe(&self.context.shards, is_starved, now);
             condition.has_broken_link =
                 broken_link.observe(missing_links, now) || blocked.replication;
             condition.is_not_serving = not_serving.observe(is_not_serving, now) || blocked.serving;

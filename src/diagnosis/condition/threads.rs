@@ -32,15 +32,22 @@ impl ShardProbes {
         Self { blocked_after: BLOCKED_AFTER_MIN.max(election_timeout), latest: BTreeMap::new() }
     }
 
-    pub fn observe(&mut self, shards: &NodeShardThreads, now: Duration) -> BlockedDuties {
+    pub fn observe(
+        &mut self,
+        shards: &NodeShardThreads,
+        is_starved: bool,
+        now: Duration,
+    ) -> BlockedDuties {
         let mut blocked = BlockedDuties::default();
         // A single thread takes the connections and the heartbeats with it.
         if shards.count() == 1 {
             return blocked;
         }
+        // A thread may be sleeping on a lock whose holder waits for a CPU. Starved followers wait twice as long too.
+        let timeout = if is_starved { 2 * self.blocked_after } else { self.blocked_after };
         let replicators = shards.replicator_shards();
         for (number, shard) in shards.iter().enumerate() {
-            if self.latest.entry(number).or_default().check(shard, self.blocked_after, now) {
+            if self.latest.entry(number).or_default().check(shard, timeout, now) {
                 blocked.serving |= number == 0 && !replicators.is_empty();
                 blocked.replication |= number != 0 && replicators.contains(&number);
             }
