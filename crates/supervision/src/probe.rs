@@ -11,7 +11,9 @@ const BUSY_FACTOR: u32 = 2;
 /// An empty task on a shard thread.
 #[derive(Debug, Default)]
 pub struct ShardProbe {
-    sent_at: Duration,
+    /// When the probe was sent, or the thread was last seen to make progress.
+    stalled_since: Duration,
+    is_overdue: bool,
     /// The thread's count of actor polls at the last check.
     polls: u64,
     slow_thread: SlowThreadDetector,
@@ -22,24 +24,32 @@ impl ShardProbe {
     ///
     /// The signal is not raised for a thread that is only overloaded or short of CPU time, because its replies will come.
     pub fn check(&mut self, shard: &Shard, timeout: Duration, now: Duration) -> bool {
+        self.is_overdue = false;
         let Some((thread, signal)) = shard.running() else { return false };
         let polls = shard.polls().load(Ordering::Acquire);
         if signal.begin_probe() {
-            *self = Self { sent_at: now, polls, slow_thread: SlowThreadDetector::default() };
+            *self = Self { stalled_since: now, polls, ..Self::default() };
             thread.spawn_fn(move || signal.respond());
             return false;
         }
         let has_progressed = std::mem::replace(&mut self.polls, polls) != polls;
         if has_progressed {
+            self.stalled_since = now;
             self.slow_thread = SlowThreadDetector::default();
         }
         let cpu_time_max = timeout * BUSY_FACTOR;
         let is_slow = self.slow_thread.check(shard, cpu_time_max, &mut ThreadSamples::default());
-        let waited = now.saturating_sub(self.sent_at);
-        if waited >= timeout && !has_progressed && !is_slow {
+        let waited = now.saturating_sub(self.stalled_since);
+        if waited >= timeout && !is_slow {
             signal.mark_hung();
         }
+        self.is_overdue = !has_progressed && waited < timeout;
         signal.is_raised()
+    }
+
+    /// Returns whether the last check found the thread stalled, but not yet for the whole timeout.
+    pub fn is_overdue(&self) -> bool {
+        self.is_overdue
     }
 }
 

@@ -169,7 +169,7 @@ impl NodeConditionMonitor {
             let (missing_links, is_not_serving) =
                 self.compare_with_peers(&mut status, runs_services);
             let is_starved = self.context.leadership.is_starved();
-            let blocked = probes.observe(&self.context.shards, is_starved, now);
+            let blocked = probes.observe(&self.context.shards, is_starved, now).await;
             condition.has_broken_link =
                 broken_link.observe(missing_links, now) || blocked.replication;
             condition.is_not_serving = not_serving.observe(is_not_serving, now) || blocked.serving;

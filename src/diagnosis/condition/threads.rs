@@ -10,6 +10,11 @@ use std::time::Duration;
 /// Telling a hung thread from a slow one takes two measurements.
 const BLOCKED_AFTER_MIN: Duration = super::MEASURE_INTERVAL.saturating_mul(2);
 
+/// The pause before an overdue probe is checked again. It spans one period of a CPU quota.
+const RECHECK_AFTER: Duration = Duration::from_millis(100);
+/// Roughly how long a thread has already hung when its probe is sent. Followers count that time too.
+const HUNG_BEFORE_PROBE: Duration = super::MEASURE_INTERVAL.saturating_sub(RECHECK_AFTER);
+
 /// The duties of the node whose thread is blocked.
 #[derive(Debug, Default)]
 pub(super) struct BlockedDuties {
@@ -32,7 +37,22 @@ impl ShardProbes {
         Self { blocked_after: BLOCKED_AFTER_MIN.max(election_timeout), latest: BTreeMap::new() }
     }
 
-    pub fn observe(
+    /// Checks all threads. Takes [`RECHECK_AFTER`] if one of them may be about to count as blocked.
+    pub async fn observe(
+        &mut self,
+        shards: &NodeShardThreads,
+        is_starved: bool,
+        now: Duration,
+    ) -> BlockedDuties {
+        let blocked = self.check(shards, is_starved, now);
+        if is_starved || !self.latest.values().any(ShardProbe::is_overdue) {
+            return blocked;
+        }
+        tokio::time::sleep(RECHECK_AFTER).await;
+        self.check(shards, is_starved, now + RECHECK_AFTER)
+    }
+
+    fn check(
         &mut self,
         shards: &NodeShardThreads,
         is_starved: bool,
@@ -44,7 +64,11 @@ impl ShardProbes {
             return blocked;
         }
         // A thread may be sleeping on a lock whose holder waits for a CPU. Starved followers wait twice as long too.
-        let timeout = if is_starved { 2 * self.blocked_after } else { self.blocked_after };
+        let timeout = if is_starved {
+            2 * self.blocked_after
+        } else {
+            self.blocked_after - HUNG_BEFORE_PROBE
+        };
         let replicators = shards.replicator_shards();
         for (number, shard) in shards.iter().enumerate() {
             if self.latest.entry(number).or_default().check(shard, timeout, now) {
