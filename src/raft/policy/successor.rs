@@ -219,6 +219,16 @@ mod tests {
     }
 
     #[test]
+    fn a_node_in_maintenance_leads_while_the_link_between_the_others_is_broken() {
+        let cut_off = || NodeSelfReportedHealth { has_broken_link: true, ..healthy() };
+        let in_maintenance = || NodeSelfReportedHealth { is_in_maintenance: true, ..healthy() };
+        assert_eq!(successor(3, &cut_off(), vec![peer(2, in_maintenance(), LAST)]), Some(2));
+        let beside = |third| successor(3, &in_maintenance(), vec![peer(2, cut_off(), LAST), third]);
+        assert_eq!(beside(peer(3, cut_off(), LAST)), None);
+        assert_eq!(beside(peer(3, healthy(), LAST)), Some(3));
+    }
+
+    #[test]
     fn a_node_on_probation_is_the_last_choice_among_those_that_have_caught_up() {
         let on_probation =
             || peer(2, NodeSelfReportedHealth { is_on_probation: true, ..healthy() }, LAST);

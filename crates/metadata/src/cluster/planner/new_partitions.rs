@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 
 /// Returns the nodes that should get no replica of the partitions that `command` creates. The list includes `unusable`.
 ///
-/// A node that is down, stalled or in maintenance is always avoided. One that may be able to vote, but cannot store
-/// records, is avoided if enough others remain. A nearly full one is avoided if enough zones remain too.
+/// A node that is down or stalled is always avoided. One that is in maintenance, or may be able to vote but cannot
+/// store records, is avoided if enough others remain. A nearly full one is avoided if enough zones remain too.
 pub fn nodes_to_avoid(
     catalogue: &Catalogue,
     snapshot: &ClusterSnapshot,
@@ -24,12 +24,15 @@ pub fn nodes_to_avoid(
     let mut usable = active.clone();
     usable.retain(|id| {
         let node = snapshot.node(*id);
-        !node.is_down()
-            && !node.condition.is_disk_stalled
-            && !node.is_in_maintenance()
-            && !unusable.contains(id)
+        !node.is_down() && !node.condition.is_disk_stalled && !unusable.contains(id)
     });
-    if let Some(factor) = replication_factor(catalogue, command).filter(|it| *it < usable.len()) {
+    let factor = replication_factor(catalogue, command);
+    for node in active.iter().filter(|id| snapshot.node(**id).is_in_maintenance()) {
+        if factor.is_none_or(|factor| factor < usable.len()) {
+            usable.remove(node);
+        }
+    }
+    if let Some(factor) = factor.filter(|it| *it < usable.len()) {
         let mut unable: Vec<_> =
             usable.iter().copied().filter(|id| !snapshot.node(*id).can_store()).collect();
         unable.sort_by_key(|id| Reverse(snapshot.node(*id).reachability));

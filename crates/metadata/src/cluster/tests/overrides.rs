@@ -157,6 +157,16 @@ fn a_node_in_maintenance_leads_nothing_gets_nothing_and_is_not_given_up() {
 }
 
 #[test]
+fn new_partitions_use_a_node_in_maintenance_only_to_reach_their_replication_factor() {
+    let mut cluster = five_nodes();
+    cluster.start_maintenance(NodeId(5));
+    cluster.create("four", 4, &[0; 3]);
+    assert_eq!(cluster.catalogue.hosted_by(NodeId(5)).count(), 0);
+    cluster.create("five", 5, &[0; 3]);
+    assert_eq!(cluster.catalogue.hosted_by(NodeId(5)).count(), 3);
+}
+
+#[test]
 fn nodes_in_maintenance_count_as_stopped_even_for_a_concurrent_request() {
     let worst = |cluster: &ReportingCluster, node| {
         let impacts =

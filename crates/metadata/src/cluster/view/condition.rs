@@ -47,10 +47,10 @@ pub enum NodeImpairment {
     SlowDisk,
     /// Some of the replica's records cannot be read.
     DamagedReplica,
+    /// An operator is about to stop the node. Until then it serves every request, unlike the nodes ranked after it.
+    Maintenance,
     /// A running member cannot replicate from this node, or forward requests to it.
     BrokenLink,
-    /// An operator is about to stop the node.
-    Maintenance,
     /// The node's Kafka port is out of service, so Kafka clients cannot reach the partitions that the node leads.
     KafkaPort,
     /// See [`NodeSelfReportedHealth::is_not_serving`].
@@ -73,10 +73,10 @@ impl NodeSelfReportedHealth {
             NodeImpairment::NotServing
         } else if self.lacks_kafka_port() {
             NodeImpairment::KafkaPort
-        } else if self.is_in_maintenance {
-            NodeImpairment::Maintenance
         } else if self.has_broken_link {
             NodeImpairment::BrokenLink
+        } else if self.is_in_maintenance {
+            NodeImpairment::Maintenance
         } else if self.is_disk_slow {
             NodeImpairment::SlowDisk
         } else if self.is_on_probation {
