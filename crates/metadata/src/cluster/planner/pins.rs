@@ -1,5 +1,6 @@
 //! Brings a pinned partition to the nodes that an operator has chosen. The old replicas stay until all new ones vote,
-//! so cancelling a move rarely copies anything back. `repair.rs` takes the steps, with its usual checks.
+//! so cancelling a move rarely copies anything back. Only a move within zones replaces them one by one. `repair.rs`
+//! takes the steps, with its usual checks.
 
 use super::{PlacementPlanner, PlannedPartition};
 use crate::cluster::catalogue::ReplicaState;
@@ -39,9 +40,29 @@ impl PlacementPlanner<'_> {
         {
             return None;
         }
-        let mut missing = pin?.missing_nodes(self.catalogue, placement);
+        let pin = pin?;
+        // A leader removes no voter while a replica is joining, so the previous replacement must be complete.
+        let is_replacing = self.replica_count(partition) > pin.target.len()
+            || placement.nodes_in(ReplicaState::Leaving).next().is_some();
+        if is_replacing && self.replaces_one_by_one(partition) {
+            return None;
+        }
+        let mut missing = pin.missing_nodes(self.catalogue, placement);
         missing
             .find(|node| placement.on(*node).is_none() && self.obstacle(partition, *node).is_none())
+    }
+
+    /// Returns whether the target survives the loss of any zone, and shares a zone with an old replica. If the old
+    /// replicas all stayed, that zone could hold half of the voters until the slowest copy had ended.
+    pub(super) fn replaces_one_by_one(&self, partition: PlannedPartition<'_>) -> bool {
+        let Some(pin) = partition.pin else { return false };
+        let targets_in_zone_of = |node: NodeId| {
+            let Some(zone) = self.zones.get(&node) else { return 0 };
+            pin.target.iter().filter(|other| self.zones.get(*other) == Some(zone)).count()
+        };
+        let mut hosts = partition.placement.replicas.iter().map(|replica| replica.id.node());
+        pin.target.iter().all(|node| 2 * targets_in_zone_of(*node) < pin.target.len())
+            && hosts.any(|node| !partition.is_pinned_to(node) && targets_in_zone_of(node) > 0)
     }
 
     /// Returns the reason why a node of the partition's target does not get its replica, if there is one.
@@ -84,8 +105,10 @@ impl PlacementPlanner<'_> {
         let PlannedPartition { placement, goal, pin, .. } = partition;
         let Some(pin) = pin else { return self.replica_count(partition) > goal };
         let has_arrived = pin.missing_nodes(self.catalogue, placement).next().is_none();
+        let members = placement.staying().filter(|replica| self.may_lead(replica)).count();
+        let has_replacement = members > pin.target.len() && self.replaces_one_by_one(partition);
         self.replica_count(partition) > pin.target.len()
-            && (has_arrived || placement.replicas.len() >= REPLICAS_MAX)
+            && (has_arrived || has_replacement || placement.replicas.len() >= REPLICAS_MAX)
     }
 
     /// Returns a joining replica that is outside the partition's target, and that the partition can spare.

@@ -288,9 +288,12 @@ impl PlacementPlanner<'_> {
     ) -> impl Ord + use<> {
         let node = replica.id.node();
         let is_damaged = replica.is_damaged && !is_injected(InjectedBug::DropIntactReplicas);
+        let zone_mates = self.zone_mates(partition.placement, node, None);
         (
+            // Dropping a sick replica of another zone instead would give this zone the majority during the next copy.
+            zone_mates > 0 && self.replaces_one_by_one(partition),
             (!replica.is_running, is_damaged, !replica.can_store, !replica.is_complete),
-            self.zone_mates(partition.placement, node, None),
+            zone_mates,
             self.disks().get(node).pressure_removing(self.sizes().get(partition.group)),
             self.loads.replicas(node),
             self.topic_load(partition.topic, node).replicas,
