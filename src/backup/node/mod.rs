@@ -116,7 +116,11 @@ impl BackupRequestHandler {
     /// its disk could keep it from pausing commits.
     fn is_stalled_follower(&self) -> bool {
         let leadership = &self.0.topics.groups.view.leadership;
-        leadership.conditions().is_own_disk_stalled() && leadership.led_here().is_empty()
+        leadership.conditions().is_own_disk_stalled() && self.leads_nothing()
+    }
+
+    fn leads_nothing(&self) -> bool {
+        self.0.topics.groups.view.leadership.led_here().is_empty()
     }
 
     /// Returns the error for a failed read. On a stalled disk, once other nodes have taken over, its code makes the
@@ -281,6 +285,7 @@ impl BackupApi for BackupRequestHandler {
             node: self.clone(),
             _records: self.0.holds.acquire(),
             pause: None,
+            has_checked_disk: false,
         })
     }
 
@@ -300,9 +305,22 @@ struct NodeBackupSession {
     node: BackupRequestHandler,
     _records: RetentionHoldGuard,
     pause: Option<CommitPauseGuard>,
+    has_checked_disk: bool,
 }
 
 impl NodeBackupSession {
+    /// Fails if the disk is nearly full, which ends the hold. At the first check, a node that leads nothing instead
+    /// returns a reason to leave it out. The backup command would ignore such a reason later, and keep the hold.
+    async fn check_disk(&mut self) -> Result<Option<&'static str>, Refusal> {
+        let is_first = !std::mem::replace(&mut self.has_checked_disk, true);
+        match self.node.check_disk().await {
+            Err(_) if is_first && self.node.leads_nothing() => {
+                Ok(Some("its disk is nearly full, and it leads no partition"))
+            }
+            checked => checked.map(|()| None),
+        }
+    }
+
     /// Performs one step of choosing a backup's end offsets, such as pausing transaction commits. After an error, the
     /// backup command must start again from the first step.
     async fn run_cut_step(
@@ -353,14 +371,18 @@ impl BackupRetentionGuard for NodeBackupSession {
                      theirs: upgrade it",
                 ));
             }
+            let mut skip_reason = None;
             match step {
-                pb::HoldStep::Check => self.node.check_disk().await?,
+                pb::HoldStep::Check => skip_reason = self.check_disk().await?,
                 pb::HoldStep::Finish => self.node.finish(Timestamp(request.taken_ms)).await,
                 _ => {}
             }
             let again =
                 |reason: &str| pb::HoldResponse { again: reason.into(), ..Default::default() };
-            let mut response = self.run_cut_step(step, &request).await.unwrap_or_else(again);
+            let mut response = match skip_reason {
+                Some(reason) => again(reason),
+                None => self.run_cut_step(step, &request).await.unwrap_or_else(again),
+            };
             let control = self.node.0.topics.control();
             response.cluster_id.clone_from(&control.catalogue().cluster_id);
             response.node = control.node().map_or(0, |node| node.0);

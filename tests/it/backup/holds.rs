@@ -6,6 +6,7 @@ use crate::frontends::kafka_transactions::Producer;
 use duramen::api::partition::PartitionApi;
 use duramen::backup::{self, ProgressReporter};
 use duramen::cluster::Command;
+use duramen::log::disk::SimDisk;
 use duramen::model::{Offset, Record, Timestamp, TopicName};
 use duramen::ops::settings::Value;
 use duramen::testing::{Cluster, block_on, until, until_ok};
@@ -165,4 +166,30 @@ fn a_node_whose_disk_is_short_is_not_held() {
     });
     let error = try_create(&Store::in_memory().0, &cluster).unwrap_err().to_string();
     assert!(error.contains("log.reserve_free_bytes"), "{error}");
+}
+
+#[test]
+fn a_follower_whose_disk_is_short_is_left_out() {
+    simulate(|| {
+        let mut cluster = Cluster::start(1);
+        append(&cluster, "log", &["a"]);
+        let disk = SimDisk::new();
+        let follower = cluster.builder().sim_disk(&disk).start();
+        let follower = cluster.admit(follower);
+        cluster.until_healthy();
+        let reserve_bytes = cluster.node(follower).settings().log.reserve_free_bytes.bytes();
+        disk.set_capacity(disk.used_bytes() + reserve_bytes / 2 * 3);
+
+        let store = Store::in_memory().0;
+        let progress = ProgressReporter::default();
+        let manifest = block_on(backup::create(&store, &source(&cluster), &progress)).unwrap();
+        assert_eq!(values(&store, &manifest, "log"), ["a"]);
+        let warnings = progress.take_warnings().join("\n");
+        assert!(warnings.contains("its disk is nearly full"), "{warnings}");
+
+        // A command that keeps the node anyway loses its hold.
+        let mut hold = block_on(cluster.admin(follower).hold()).unwrap();
+        block_on(hold.step(step(pb::HoldStep::Check))).unwrap();
+        assert!(block_on(hold.step(step(pb::HoldStep::Check))).is_err());
+    });
 }
