@@ -11,8 +11,8 @@ use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
 
-/// The topics that the backup holds as the directories do.
-const TOPICS: [&str; 4] = ["users", "ticks", "clicks", "payments"];
+/// The topics that the backup holds as the directories do, besides the compacted topic `users`.
+const TOPICS: [&str; 3] = ["ticks", "clicks", "payments"];
 
 pub(super) fn store(fixture: &Path) -> String {
     fixture.join("store").display().to_string()
@@ -31,6 +31,7 @@ pub(super) fn assert_kept(node: &Binary, fixture: &Path, topic: &str, partition:
 
 #[track_caller]
 fn assert_whole(node: &Binary, fixture: &Path) {
+    assert_kept(node, fixture, "users", 0);
     TOPICS.iter().for_each(|topic| assert_kept(node, fixture, topic, 0));
     (0..4).for_each(|partition| assert_kept(node, fixture, "busy", partition));
     let topics = lines(&ask(node, &["topic", "list", "--json"])).remove(0);
@@ -38,22 +39,27 @@ fn assert_whole(node: &Binary, fixture: &Path) {
 }
 
 /// The old rules, and the old password.
-fn assert_access_is_kept(node: &Binary, fixture: &Path) {
+fn assert_access_is_kept(nodes: &[Binary], fixture: &Path) {
+    let node = &nodes[0];
     let rules = lines(&ask(node, &["acl", "list"])).remove(0);
     assert_eq!(rules["policy"], file(fixture, "acl.json")["policy"]);
     let password = "not a secret, only a fixture";
-    let run_as = |user: &str, password: &str, arguments: &[&str]| {
+    let run_as = |node: &Binary, user: &str, password: &str, arguments: &[&str]| {
         let mut command = Command::new(EXE);
         command.args(arguments).args(["--user", user, "--addr", &node.rpc]);
-        run_command(command.env("DURAMEN_PASSWORD", password), b"").status.code()
+        let output = run_command(command.env("DURAMEN_PASSWORD", password), b"");
+        eprint!("{}", String::from_utf8_lossy(&output.stderr));
+        output.status.code()
     };
     assert!(
         run(&["user", "add", "root", "--addr", &node.rpc], password.as_bytes()).status.success()
     );
-    assert_eq!(run_as("root", password, &["acl", "on"]), Some(0));
-    let read = |topic: &str, password: &str| run_as("alice", password, &["consume", topic]);
-    until("access control is on", || read("ticks", password) == Some(77));
-    assert_eq!((read("users", password), read("users", "another")), (Some(0), Some(77)));
+    assert_eq!(run_as(node, "root", password, &["acl", "on"]), Some(0));
+    // Any node may lead the partition, and none serves before it knows the policy.
+    let denies = |node| run_as(node, "alice", password, &["consume", "ticks"]) == Some(77);
+    until("access control is on", || nodes.iter().all(denies));
+    let read = |password: &str| run_as(node, "alice", password, &["consume", "users"]);
+    assert_eq!((read(password), read("another")), (Some(0), Some(77)));
 }
 
 /// Each kind of topic takes further records after the upgrade.
@@ -79,7 +85,7 @@ fn assert_it_continues(nodes: &[Binary], fixture: &Path, protocol: u64) {
         let read = || ask(node, &["consume", topic, "--consistency", "linearizable"]);
         until(&format!("{topic} has {values:?}"), || read() == values.as_bytes());
     }
-    assert_access_is_kept(node, fixture);
+    assert_access_is_kept(nodes, fixture);
 }
 
 /// What 0.3.0 added: a schema, a table, a quota, a share group and a topic that was restored into the cluster.
@@ -206,6 +212,9 @@ fn backups_of_the_releases_are_restored_whole() {
     ] {
         let fixture = fixture(name);
         let node = restore_backup(fixture.path());
+        // Restored records may be compacted at any moment, and only the first has a newer one with its key.
+        let (then, now) = (expected(fixture.path(), "users", 0), records(&node, "users", 0));
+        assert!(now == then || now == then[1..], "{name}: {now:?} instead of {then:?}");
         TOPICS.iter().for_each(|topic| assert_kept(&node, fixture.path(), topic, 0));
         if !name.starts_with("765f2046") {
             assert_services_are_kept(&node, fixture.path());
@@ -213,6 +222,6 @@ fn backups_of_the_releases_are_restored_whole() {
         if name.starts_with("f550718c") {
             assert_schemas_are_kept(&node, fixture.path());
         }
-        assert_access_is_kept(&node, fixture.path());
+        assert_access_is_kept(&[node], fixture.path());
     }
 }
