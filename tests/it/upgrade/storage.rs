@@ -113,8 +113,10 @@ pub(super) fn start_cluster(fixture: &Path) -> Vec<Binary> {
 
 /// Verifies and restores the newest backup of a fixture, and starts the restored node.
 pub(super) fn restore_backup(fixture: &Path) -> Binary {
-    let (backup, new) = (fixture.join("backup"), fixture.join("restored"));
-    let (backup, directory) = (backup.to_str().unwrap(), new.to_str().unwrap());
+    let backup = fixture.join("backup");
+    let new = fixture.join("restored");
+    let backup = backup.to_str().unwrap();
+    let directory = new.to_str().unwrap();
     for line in [&["backup", "verify", backup][..], &["restore", backup, "--data-dir", directory]] {
         let output = run(line, b"");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -213,7 +215,8 @@ fn backups_of_the_releases_are_restored_whole() {
         let fixture = fixture(name);
         let node = restore_backup(fixture.path());
         // Restored records may be compacted at any moment, and only the first has a newer one with its key.
-        let (then, now) = (expected(fixture.path(), "users", 0), records(&node, "users", 0));
+        let then = expected(fixture.path(), "users", 0);
+        let now = records(&node, "users", 0);
         assert!(now == then || now == then[1..], "{name}: {now:?} instead of {then:?}");
         TOPICS.iter().for_each(|topic| assert_kept(&node, fixture.path(), topic, 0));
         if !name.starts_with("765f2046") {
