@@ -46,14 +46,20 @@ impl GroupView<'_> {
     }
 
     pub(super) fn successor_of_sick_leader(&self) -> Option<ReplicaId> {
-        let peers =
-            self.followers().filter(|peer| peer.is_active && self.is_reachable(peer.replica));
+        let condition = self.env.own_condition();
+        let members = self.raft.membership();
+        let has_responded = |voter: ReplicaId| {
+            voter == self.me() || self.followers().any(|it| it.replica == voter && it.is_active)
+        };
+        // The followers' responses may be stuck on a hung thread of this node.
+        let misses_responses = condition.is_not_serving && !members.has_majority(has_responded);
+        let peers = self
+            .followers()
+            .filter(|peer| (peer.is_active || misses_responses) && self.is_reachable(peer.replica));
         let peers = peers.map(|progress| ResponsivePeer {
             progress,
             condition: self.env.condition(progress.replica.node()),
         });
-        let condition = self.env.own_condition();
-        let members = self.raft.membership();
         let targets = self.env.targets();
         let group = GroupWithUnhealthyLeader {
             group: self.group(),

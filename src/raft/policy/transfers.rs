@@ -5,7 +5,7 @@
 //! successor, and the old leader still sends a vote or an acknowledgement only after persisting it.
 
 use super::{GroupView, PolicyEffect, TransferReason};
-use duramen_model::{NodeId, PeerMessage, ReplicaId};
+use duramen_model::{NodeId, PeerKind, PeerMessage, ReplicaId};
 
 /// The delay before leadership returns to the preferred leader once it is able to lead, in election timeouts. The delay
 /// is needed because a replica that has just restarted may still be reading its log, or may fail again soon.
@@ -87,8 +87,16 @@ impl Transfers {
         let successor = view.successor_of_sick_leader()?;
         self.attempts = self.attempts.saturating_add(1);
         self.next_attempt_tick = view.tick + ATTEMPT_ELECTIONS * view.election_ticks();
-        if self.attempts > ATTEMPTS_MAX && view.env.own_condition().is_disk_stalled {
+        let condition = view.env.own_condition();
+        if self.attempts > ATTEMPTS_MAX && condition.is_disk_stalled {
             return Some(PolicyEffect::Resign);
+        }
+        if condition.is_not_serving {
+            // Raft would wait until the successor acknowledges the last entry, which a hung thread may never deliver.
+            let term = view.raft.term();
+            let message =
+                PeerMessage::new(view.group(), PeerKind::TimeoutNow, view.me(), successor, term);
+            self.defer_timeout_now(message, view.tick);
         }
         Some(PolicyEffect::Transfer(successor, TransferReason::UnhealthyNode))
     }

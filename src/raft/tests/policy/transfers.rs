@@ -63,6 +63,22 @@ fn a_sick_leader_whose_transfers_keep_failing_resigns_only_if_its_disk_has_stall
 }
 
 #[test]
+fn only_a_leader_that_is_not_serving_hands_over_without_any_response() {
+    let not_serving =
+        NodeSelfReportedHealth { is_not_serving: true, ..NodeSelfReportedHealth::default() };
+    for (condition, successor) in [(not_serving, Some(replica(2))), (slow_disk(), None)] {
+        let mut leader = Fixture::leader(&[1, 2, 3]);
+        leader.run_until(5);
+        leader.responding.clear();
+        leader.run_until(15);
+        leader.env.conditions.insert(1, condition);
+        leader.run_until(16);
+        let timeout_now = leader.policy.transfers.release_timeout_now(16, false);
+        assert_eq!(timeout_now.map(|message| message.to), successor);
+    }
+}
+
+#[test]
 fn a_leader_that_recovers_forgets_its_failed_transfers() {
     let mut leader = Fixture::leader(&[1, 2, 3]);
     leader.env.conditions.insert(1, stalled_disk());
