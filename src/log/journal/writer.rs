@@ -112,6 +112,8 @@ pub(super) struct JournalWriterState {
     pub current: Option<ActiveJournalFile>,
     /// The buffer of the previous group commit, kept so that its allocation can be reused.
     spare: Vec<u8>,
+    /// Whether a round has run since the last call of [`Journal::free_idle_buffers`].
+    was_busy: bool,
 }
 
 /// A node's journal.
@@ -267,12 +269,16 @@ impl Journal {
         body.shrink_to(BUFFER_BYTES_KEPT.max(2 * body.len()));
         body.clear();
         writer.spare = body;
+        writer.was_busy = true;
         due
     }
 
-    /// Frees the buffers that earlier rounds have left, unless a round is being staged or written. Does not block.
+    /// Frees the buffers that earlier rounds have left, unless a round has begun since the last call. Does not block.
     pub(crate) fn free_idle_buffers(&self) {
         let Some(mut writer) = self.writer.try_lock() else { return };
+        if std::mem::take(&mut writer.was_busy) {
+            return;
+        }
         let mut state = self.state.lock();
         if state.staged.body.is_empty() {
             state.staged.body = Vec::new();
@@ -493,6 +499,8 @@ mod tests {
             assert!(!journal.state.lock().staged.body.is_empty());
             let _due = journal.sync();
         }
+        journal.free_idle_buffers();
+        assert_ne!(journal.writer.lock().spare.capacity(), 0, "between two rounds");
         journal.free_idle_buffers();
         assert_eq!(journal.writer.lock().spare.capacity(), 0);
         assert_eq!(journal.state.lock().staged.body.capacity(), 0);
