@@ -59,6 +59,7 @@ pub struct NodeHeartbeatTable {
     /// The last tick of each leader on this node, unless it has quiesced.
     leader_ticks: BTreeMap<GroupId, Duration>,
     peers: BTreeMap<NodeId, PeerHeartbeats>,
+    pruned_at: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -122,9 +123,16 @@ impl NodeHeartbeatTable {
             return None;
         }
         peer.sent_at = Some(now);
-        // This also forgets the nodes that have left the cluster.
-        self.peers.retain(|_, peer| now <= peer.used_at() + timing.listing_time());
+        self.prune_peers(now, timing);
         Some(NodeHeartbeat { coverage: timing.coverage(), silent_leaders })
+    }
+
+    /// Forgets unused peers, such as the nodes that have left the cluster. Scans them at most once per interval.
+    fn prune_peers(&mut self, now: Duration, timing: HeartbeatTiming) {
+        if now >= self.pruned_at + timing.interval {
+            self.pruned_at = now;
+            self.peers.retain(|_, peer| now <= peer.used_at() + timing.listing_time());
+        }
     }
 
     pub fn receive(&mut self, from: NodeId, heartbeat: NodeHeartbeat, now: Duration) {
