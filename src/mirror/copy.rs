@@ -3,10 +3,11 @@
 //! The local log assigns offsets without gaps, so each batch gets the same offsets as at the source, and the copier
 //! verifies that it did. `holes.rs` takes over at a gap in the source's offsets.
 
-use super::{MirrorError, TopicMirrorTask, blocking, holes};
+use super::{MirrorError, TopicMirrorTask, holes};
 use crate::actors::handle::PartitionHandle;
 use crate::log::batch::{self, Marker};
 use crate::log::cold::ColdFileEncoder;
+use crate::replicas::raise_format;
 use bytes::Bytes;
 use duramen_api::partition::{Ack, PartitionApi, PartitionState, ProduceError};
 use duramen_client::{
@@ -57,7 +58,6 @@ pub(super) async fn run(
         target,
         required_restarts: 0,
         source_behind_attempts: 0,
-        has_new_format: false,
         rng: chance_of_machine(),
     };
     let mut failures = 0;
@@ -157,8 +157,6 @@ struct PartitionCopier {
     required_restarts: u32,
     /// The number of consecutive attempts that found the source's end offset below the mirror's.
     source_behind_attempts: u32,
-    /// Whether the data directory's format version is known to be high enough for transactions and cold files.
-    has_new_format: bool,
     rng: Chance,
 }
 
@@ -299,14 +297,10 @@ impl PartitionCopier {
 
     /// Raises the data directory's format version, so that releases without transactions and cold files refuse to open
     /// the directory. They would serve aborted records, and miss those in cold files.
-    async fn raise_format(&mut self) -> Result<(), MirrorError> {
-        if !self.has_new_format {
-            let data_dir = Arc::clone(&self.mirror.data_dir);
-            let raised = blocking(move || data_dir.raise_format(JOURNAL_FORMAT_VERSION)).await;
-            raised.map_err(MirrorError::transient)?;
-            self.has_new_format = true;
-        }
-        Ok(())
+    async fn raise_format(&self) -> Result<(), MirrorError> {
+        raise_format(&self.mirror.data_dir, JOURNAL_FORMAT_VERSION)
+            .await
+            .map_err(MirrorError::transient)
     }
 
     /// Starts appending `batches`, which cover the offsets from `open.next` up to `next`, to the local partition.

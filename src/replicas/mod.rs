@@ -292,12 +292,12 @@ impl Partitions {
         // and no setting that older releases would ignore has been recorded yet.
         // Only the journal's format must precede the settings. Retention must not wait for a newer one on a full disk.
         let raised = if catalogue.supports(Feature::RevocableDrops) {
-            self.raise_format(FORMAT_VERSION).await
+            raise_format(&self.0.data_dir, FORMAT_VERSION).await.map_err(ReconcileError::from)
         } else {
             Ok(())
         };
         if catalogue.supports(Feature::Journal) {
-            self.raise_format(JOURNAL_FORMAT_VERSION).await?;
+            raise_format(&self.0.data_dir, JOURNAL_FORMAT_VERSION).await?;
             self.0.context.io_pool.journal().inspect(|journal| journal.allow());
         }
         if catalogue.supports(Feature::ColdFiles) {
@@ -334,14 +334,6 @@ impl Partitions {
         let planned = &self.0.context.groups.planned_incarnation;
         planned.store(catalogue.last_incarnation, Ordering::Release);
         failed.and(self.sweep_uploads(catalogue, me).await)
-    }
-
-    async fn raise_format(&self, wanted: u32) -> Result<(), ReconcileError> {
-        if !self.0.data_dir.has_format(wanted) {
-            let data_dir = Arc::clone(&self.0.data_dir);
-            blocking(move || data_dir.raise_format(wanted)).await?;
-        }
-        Ok(())
     }
 
     async fn sweep_uploads(&self, catalogue: &Catalogue, me: NodeId) -> Result<(), ReconcileError> {
@@ -614,4 +606,13 @@ impl Partitions {
         let local = self.0.registry.local(topic, partition)?;
         Some(local.plan.directory(&self.0.context.settings))
     }
+}
+
+/// Raises the data directory's format version, on another thread if that needs a write.
+pub(crate) async fn raise_format(data_dir: &Arc<DataDir>, wanted: u32) -> Result<(), DataDirError> {
+    if data_dir.has_format(wanted) {
+        return Ok(());
+    }
+    let data_dir = Arc::clone(data_dir);
+    blocking(move || data_dir.raise_format(wanted)).await
 }
