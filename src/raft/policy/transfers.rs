@@ -91,7 +91,9 @@ impl Transfers {
         if self.attempts > ATTEMPTS_MAX && condition.is_disk_stalled {
             return Some(PolicyEffect::Resign);
         }
-        if condition.is_not_serving {
+        let has_committed_entries =
+            view.followers().any(|it| it.replica == successor && it.matched >= view.raft.commit());
+        if condition.is_not_serving && has_committed_entries {
             // Raft would wait until the successor acknowledges the last entry, which a hung thread may never deliver.
             let term = view.raft.term();
             let message =
