@@ -19,6 +19,8 @@ pub struct PublishedTransactions {
     view: RwLock<Option<Arc<PartitionTransactionsSnapshot>>>,
     /// The offset below which all records are covered by the saved producer table.
     saved_end: AtomicU64,
+    /// The last entry that a restart is known not to need. Unlike `replay_from`, it assumes no save to succeed.
+    covered_index: AtomicU64,
     /// The first entry that a restart needs besides the saved producer table, or 0 if it needs none.
     replay_from: AtomicU64,
     needs_housekeeping: AtomicBool,
@@ -61,6 +63,14 @@ impl PublishedTransactions {
 
     pub(crate) fn set_saved_end(&self, end: Offset) {
         self.saved_end.store(end.0, Ordering::Relaxed);
+    }
+
+    pub(crate) fn covered_index(&self) -> RaftIndex {
+        RaftIndex(self.covered_index.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn set_covered_index(&self, index: RaftIndex) {
+        self.covered_index.store(index.0, Ordering::Relaxed);
     }
 
     pub(crate) fn set_replay_from(&self, first: Option<RaftIndex>) {

@@ -199,6 +199,26 @@ fn retention_waits_for_a_table_that_was_skipped_for_lack_of_space() {
 }
 
 #[test]
+fn retention_removes_only_what_the_older_table_covers_if_the_reserve_is_used_up() {
+    let (node, replica) = start_node(Durability::Fsync);
+    let run_retention = || {
+        until_handled(&node, "log/0/log/flush", "Tend", || replica.log.tell(RunRetention).unwrap());
+    };
+    block_on(propose_idempotent(&replica)).unwrap();
+    let table = replica.plan.directory.join(NEW_TABLE);
+    node.sim_disk().fail(Fault::every(DiskCall::Write).on(table).with(Errno::NoSpace));
+    replica.plan.published.delete_before(Offset(1));
+    run_retention();
+    assert_eq!(first_stored_offset(&replica), Offset(0), "a restart would forget the producer");
+
+    node.sim_disk().heal();
+    node.until("the record is removed", |_| {
+        run_retention();
+        first_stored_offset(&replica) == Offset(1)
+    });
+}
+
+#[test]
 fn retention_waits_for_a_table_that_a_failed_snapshot_has_cancelled() {
     let (node, replica) = start_node(Durability::Fsync);
     block_on(propose_idempotent(&replica)).unwrap();

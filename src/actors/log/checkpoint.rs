@@ -25,8 +25,6 @@ const TABLE_OVERHEAD_BYTES: u64 = 4096;
 #[derive(Default)]
 pub(super) struct CheckpointProgress {
     table: Option<Arc<CancellableWrite>>,
-    /// Determines how much of the disk reserve the write of the producer table may use.
-    table_priority: Priority,
     /// The write of the vote file, and the commit index that it saves.
     commit: Option<(Arc<CancellableWrite>, RaftIndex)>,
     /// The last entry that retention may remove after this checkpoint. Later ones may have unsaved producers.
@@ -105,18 +103,17 @@ impl OpenLogWithJobState {
                 self.checkpoint.removable_index = RaftIndex(0);
                 true
             }
-            Some(Err(error)) if error.is_disk_full() => {
-                // If records have become removable meanwhile, the next run can use the reserve to save the table first.
-                if self.checkpoint.table_priority == Priority::Upkeep && self.can_free_space() {
-                    self.checkpoint.removable_index = RaftIndex(0);
-                }
-                true
-            }
+            Some(Err(error)) if error.is_disk_full() => true,
             Some(failed) => {
                 self.unless_fatal(failed, "failed to save the producer table")?;
                 true
             }
         };
+        if is_table_unsaved {
+            // A restart cannot use the older table without all entries that follow it.
+            let covered = self.plan.published.transactions().covered_index();
+            self.checkpoint.removable_index = self.checkpoint.removable_index.min(covered);
+        }
         let written = self.log.finish_checkpoint();
         self.unless_fatal(written, "no checkpoint written")?;
         if let Some((write, commit)) = self.checkpoint.commit.take()
@@ -133,8 +130,16 @@ impl OpenLogWithJobState {
         self.plan.published.removable_index().min(self.checkpoint.removable_index)
     }
 
-    /// Returns a function that saves the producer table, which covers the entries up to `upto`. When the disk reserve
-    /// runs low, the table is saved only if the log is about to free space by removing records.
+    /// Returns how much of the disk reserve a save of the producer table may use. It may use all if the log is about to
+    /// remove records, or if the oldest closed segment cannot be removed without a newer table.
+    fn table_priority(&self) -> Priority {
+        let covered = self.plan.published.transactions().covered_index();
+        let oldest_segment = self.log.view().oldest_closed_end();
+        let blocks_removal = oldest_segment.is_some_and(|(last, _)| last > covered);
+        if blocks_removal || self.can_free_space() { Priority::Freeing } else { Priority::Upkeep }
+    }
+
+    /// Returns a function that saves the producer table, which covers the entries up to `upto`.
     fn prepare_table_write(
         &mut self,
         upto: RaftIndex,
@@ -144,8 +149,11 @@ impl OpenLogWithJobState {
         self.checkpoint.table = Some(Arc::clone(&write));
         let plan = Arc::clone(&self.plan);
         let space = Arc::clone(self.log.space());
-        let priority = if self.can_free_space() { Priority::Freeing } else { Priority::Upkeep };
-        self.checkpoint.table_priority = priority;
+        if table.is_empty() && !table.has_transactions() {
+            // A restart falls back to an empty table, so retention need not wait for this one.
+            plan.published.transactions().set_covered_index(upto);
+        }
+        let priority = self.table_priority();
         let end = self.log.view().load_end_of(upto);
         let save = move || -> Result<(), LogError> {
             // A large table has megabytes. Its file is smaller than its memory.
@@ -158,6 +166,7 @@ impl OpenLogWithJobState {
             space.using_ballast(priority, || {
                 producers::save(&*plan.disk, &plan.directory, upto, &table)
             })?;
+            plan.published.transactions().set_covered_index(upto);
             if let Some(end) = end {
                 plan.published.transactions().set_saved_end(end);
             }

@@ -26,6 +26,7 @@ pub(super) fn recover_producers(
     let last = recovered.last_index;
     let (upto, table) = producers::load_matching(plan.disk.as_ref(), &plan.directory, first, last)?;
     plan.published.transactions().set_saved_end(view.load_end_of(upto).unwrap_or_default());
+    plan.published.transactions().set_covered_index(upto);
     let mut behind = Vec::new();
     let mut damage = None;
     let mut has_transactions = table.has_transactions();
