@@ -170,6 +170,15 @@ fn a_zone_with_half_of_the_controllers_voters_is_a_warning() {
 }
 
 #[test]
+fn a_single_zone_is_no_warning() {
+    let summary = judge(&in_zones("aaaaa", status(1)), well);
+    let text = summary.as_text();
+    assert!(text.contains("note: all nodes are in the zone a"), "{text}");
+    assert!(!text.contains("losing the zone"), "{text}");
+    assert_eq!(summary.as_json()["survives_zone_loss"], false);
+}
+
+#[test]
 fn an_unusable_replica_does_not_help_to_survive_the_loss_of_a_zone() {
     let json = judge(&in_zones("abcab", with_problem(1, 1, "damaged")), well).as_json();
     assert_eq!(json["zones"][0]["survives_loss"], true);

@@ -58,6 +58,12 @@ impl ZoneTolerance {
             let zones: Vec<&str> = self.losses.iter().map(|loss| loss.zone.as_str()).collect();
             return vec![format!("survives the loss of any one zone ({})", zones.join(", "))];
         }
+        // Such a cluster is not meant to survive its zone, and a permanent warning would hide real ones.
+        if let [only] = &self.losses[..]
+            && self.unlabelled_nodes.is_empty()
+        {
+            return vec![format!("note: all nodes are in the zone {}", only.zone)];
+        }
         let fatal = self.losses.iter().filter(|loss| !loss.is_survived());
         let mut lines: Vec<String> = fatal.map(ZoneLoss::warning).collect();
         if !self.unlabelled_nodes.is_empty() {
