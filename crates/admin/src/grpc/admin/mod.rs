@@ -387,9 +387,10 @@ impl pb::admin_server::Admin for AdminService {
             }
             warnings.push(risk);
         }
+        // Gossip takes a few seconds to notice that a node was killed.
         if self.is_alive(node) {
             warnings.push(format!(
-                "{name} is still running: stop it, because it is no longer a member"
+                "{name} may still be running: if so, stop it, because it is no longer a member"
             ));
         }
         self.change(&caller, Command::Remove { node }).await?;
