@@ -4,15 +4,15 @@
 use crate::harness::binary::run;
 use crate::holes::done;
 use duramen::api::partition::{PartitionApi, ProduceError};
-use duramen::cluster::Command;
+use duramen::cluster::{Command, TopicSettings};
 use duramen::log::disk::{Disk, SimDisk};
-use duramen::model::{Record, Timestamp, TopicName};
+use duramen::model::{NodeId, Record, Timestamp, TopicName};
 use duramen::ops::settings::{ByteSize, Settings};
 use duramen::testing::{Cluster, TestNode, block_on};
 use duramen_sim::simulate;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 const MIB: u64 = 1 << 20;
 const RESERVE: u64 = MIB;
@@ -248,5 +248,32 @@ fn leadership_moves_from_a_full_disk_to_a_replica_with_space() {
             let result = partition.propose_records(vec![record]).and_then(block_on);
             result.is_ok() && leader != old_leader
         });
+    });
+}
+
+#[test]
+fn a_new_partition_does_not_wait_for_a_preferred_leader_whose_disk_is_full() {
+    simulate(|| {
+        let cluster = cluster_on_small_disks();
+        let node = cluster.node(1).cluster();
+        let full = cluster.node(3).cluster().control.node().unwrap();
+        let disk = cluster.node(3).sim_disk();
+        cluster.until("the disk is known to be full", |_| {
+            disk.set_capacity(disk.used_bytes() + RESERVE / 4);
+            node.leadership.conditions().of(full).is_disk_full
+        });
+        let mut nodes = vec![NodeId(1), NodeId(2), NodeId(3)];
+        nodes.sort_by_key(|id| *id != full);
+        let create = Command::CreateTopicOn {
+            name: TopicName::new("events").unwrap(),
+            nodes: vec![nodes],
+            settings: TopicSettings::default(),
+        };
+        let started_at = Instant::now();
+        block_on(node.control.change(create)).unwrap();
+        cluster.leader_of("events", 0);
+        // The time is simulated. A healthy preferred leader gets a head start of six election timeouts.
+        let settings = &cluster.node(1).settings().cluster;
+        assert!(started_at.elapsed() < settings.tick * settings.election_ticks * 6);
     });
 }

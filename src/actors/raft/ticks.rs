@@ -149,7 +149,9 @@ impl RaftActor {
         else {
             return true;
         };
-        if self.plan.leadership.conditions().of(first.node()).impairment() > NodeImpairment::None {
+        let preferred = self.plan.leadership.conditions().of(first.node());
+        // A node with a full disk may be unable to create its replica.
+        if preferred.is_disk_full || preferred.impairment() > NodeImpairment::None {
             return true;
         }
         let is_due = self.ticks.is_multiple_of(options.heartbeat_ticks as u64);
