@@ -3,6 +3,7 @@
 
 mod cut_history;
 mod disk_call;
+mod handover;
 mod last_backup;
 mod restores;
 
@@ -116,11 +117,7 @@ impl BackupRequestHandler {
     /// its disk could keep it from pausing commits.
     fn is_stalled_follower(&self) -> bool {
         let leadership = &self.0.topics.groups.view.leadership;
-        leadership.conditions().is_own_disk_stalled() && self.leads_nothing()
-    }
-
-    fn leads_nothing(&self) -> bool {
-        self.0.topics.groups.view.leadership.led_here().is_empty()
+        leadership.conditions().is_own_disk_stalled() && leadership.led_here().is_empty()
     }
 
     /// Returns the error for a failed read. On a stalled disk, once other nodes have taken over, its code makes the
@@ -309,16 +306,15 @@ struct NodeBackupSession {
 }
 
 impl NodeBackupSession {
-    /// Fails if the disk is nearly full, which ends the hold. At the first check, a node that leads nothing instead
+    /// Fails if the disk is nearly full, which ends the hold. At the first check, a node that need not lead instead
     /// returns a reason to leave it out. The backup command would ignore such a reason later, and keep the hold.
     async fn check_disk(&mut self) -> Result<Option<&'static str>, Refusal> {
         let is_first = !std::mem::replace(&mut self.has_checked_disk, true);
-        match self.node.check_disk().await {
-            Err(_) if is_first && self.node.leads_nothing() => {
-                Ok(Some("its disk is nearly full, and it leads no partition"))
-            }
-            checked => checked.map(|()| None),
+        let checked = self.node.check_disk().await;
+        if checked.is_err() && is_first && handover::give_up_partitions(&self.node.0.topics).await {
+            return Ok(Some("its disk is nearly full, and it leads no partition"));
         }
+        checked.map(|()| None)
     }
 
     /// Performs one step of choosing a backup's end offsets, such as pausing transaction commits. After an error, the

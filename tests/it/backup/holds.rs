@@ -193,3 +193,29 @@ fn a_follower_whose_disk_is_short_is_left_out() {
         assert!(block_on(hold.step(step(pb::HoldStep::Check))).is_err());
     });
 }
+
+#[test]
+fn a_leader_whose_disk_is_full_hands_over_and_is_left_out() {
+    simulate(|| {
+        let mut cluster = Cluster::start_with(0, |_| {});
+        for _ in 0..3 {
+            cluster.admit(cluster.builder().sim_disk(&SimDisk::new()).start());
+        }
+        cluster.until_healthy();
+        append(&cluster, "log", &["a"]);
+        let leader = cluster.node(cluster.leader_of("log", 0));
+        let reserve_bytes = leader.settings().log.reserve_free_bytes.bytes();
+        let disk = leader.sim_disk();
+        cluster.until("the disk is known to be full", |_| {
+            disk.set_capacity(disk.used_bytes() + reserve_bytes / 4 * 3);
+            leader.cluster().leadership.conditions().own().is_disk_full
+        });
+
+        let store = Store::in_memory().0;
+        let progress = ProgressReporter::default();
+        let manifest = block_on(backup::create(&store, &source(&cluster), &progress)).unwrap();
+        assert_eq!(values(&store, &manifest, "log"), ["a"]);
+        let warnings = progress.take_warnings().join("\n");
+        assert!(warnings.contains("its disk is nearly full"), "{warnings}");
+    });
+}
