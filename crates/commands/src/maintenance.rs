@@ -7,11 +7,15 @@ use clap::{Args, ValueEnum};
 use duramen_client::wire::pb::duramen::v1::{
     DescribeMaintenanceRequest, NodeMaintenance, SetMaintenanceRequest,
 };
+use duramen_model::escape::one_line;
 use serde_json::json;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// The maximum time to wait until the node may be stopped.
 const HANDOVER_WAIT_MAX: Duration = Duration::from_secs(120);
+/// The time after which the command says what it is waiting for.
+const SILENT_WAIT_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Args)]
 pub(crate) struct NodeMaintenanceArgs {
@@ -72,7 +76,12 @@ impl NodeMaintenanceArgs {
     /// Updates `status` until the node may be stopped, or is no longer in maintenance.
     async fn poll(&self, status: &mut NodeMaintenance) -> Result<(), Failure> {
         let mut polls = 0;
+        let mut silent_since = Some(Instant::now());
         while status.on && !status.may_stop {
+            if silent_since.take_if(|since| since.elapsed() >= SILENT_WAIT_MAX).is_some() {
+                let seconds = HANDOVER_WAIT_MAX.as_secs();
+                eprintln!("note: waiting up to {seconds} s: {}", one_line(&status.waiting_for));
+            }
             sleep_before_next_poll(&mut polls).await;
             let request = DescribeMaintenanceRequest { node: self.node.clone() };
             let describing = self
