@@ -145,8 +145,13 @@ fn pages_of_any_size_describe_each_partition_once() {
 
 /// A fetch on a new connection: the code, the replica to read from, and whether there are records.
 fn read_at(node: &TestNode, rack: &str) -> (i16, i32, bool) {
+    read_in_epoch(node, rack, -1)
+}
+
+fn read_in_epoch(node: &TestNode, rack: &str, epoch: i32) -> (i16, i32, bool) {
     let mut request = fetch(0, 0).with_rack_id(rack.to_owned().into());
     request.topics[0].topic = topic("t");
+    request.topics[0].partitions[0].current_leader_epoch = epoch;
     let answer =
         block_on(async { Client::connect(node.kafka_addr()).await.ask(12, &request).await });
     let part = &answer.responses[0].partitions[0];
@@ -199,6 +204,13 @@ fn leaders_are_elected_and_consumers_read_in_their_rack_while_its_replica_keeps_
     until("node 1 serves its rack", || read_at(at_follower, "n1") == (0, -1, true));
     let sent_back = (Code::NotLeaderOrFollower.code(), -1, false);
     assert_eq!(read_at(at_follower, ""), sent_back);
+    assert_eq!(read_in_epoch(at_follower, "elsewhere", 1), sent_back, "a stale epoch");
+    until("node 1 serves a consumer of another rack that knows the leader", || {
+        let term = at_leader.partition("t", 0).leads();
+        term.is_some_and(|term| {
+            read_in_epoch(at_follower, "elsewhere", term.0 as i32) == (0, -1, true)
+        })
+    });
     for rack in ["", "elsewhere", &format!("n{leader}")] {
         until("the leader serves", || read_at(at_leader, rack) == (0, -1, true));
     }

@@ -4,6 +4,7 @@
 
 use super::brokers::{RACK_LABEL, broker_id};
 use super::errors::{Code, read_error_code};
+use super::metadata::epoch;
 use super::session::KafkaSession;
 use duramen_api::partition::{Partition, PartitionApi, ReplicaProgress};
 use duramen_model::Feature;
@@ -62,7 +63,16 @@ impl KafkaSession {
         control.catalogue().nodes.get(&control.node()?)?.labels.get(RACK_LABEL).cloned()
     }
 
-    /// Checks that a follower is not behind, so that it may serve a consumer in its rack.
+    /// Returns whether a consumer knows the current leader, so that a redirect would tell it nothing new.
+    ///
+    /// A follower serves such a consumer from another rack too, as in Kafka. When librdkafka's read replica becomes the
+    /// leader, a race can leave it fetching from the former leader, and no error makes it move.
+    pub(super) fn knows_leader(&self, topic: &str, partition: i32, known_epoch: i32) -> bool {
+        let leader = self.app.topics.leader(topic, partition as u32);
+        leader.is_some_and(|leader| epoch(leader.term) == known_epoch)
+    }
+
+    /// Checks that a follower is not behind, so that it may serve a consumer.
     pub(super) async fn check_follower(
         &mut self,
         replica: &Partition,

@@ -181,7 +181,10 @@ impl KafkaSession {
             reader.mark_at_change(changes, slot);
             reader.gone().map_or(Ok(()), |gone| Err(gone_error_code(gone, &part.topic)))?;
         }
-        if terms.is_same_rack && here.is_follower() {
+        if terms.rack.is_some()
+            && here.is_follower()
+            && (terms.is_same_rack || self.knows_leader(&name, index, epoch))
+        {
             self.check_follower(&here, &name, index).await?
         } else {
             check_leads(&here, epoch)?
