@@ -25,6 +25,8 @@ impl actix::Handler<PeerLost> for RaftActor {
             // Resume ticking if the replica was idle, so that its election timeout can expire if the leader is dead.
             self.policy.idling.wake();
             self.leader_contact_at = None;
+            let losses = &mut self.policy.transfers.leader_losses;
+            losses.record(node, raft.term(), self.plan.heartbeats.now(), self.plan.options.tick);
             debug!(self.env.logger(), "the leader's node cannot be reached"; "node" => %node,
                 "leader_node" => self.plan.name_of(node), "candidates" => ?candidates);
             raft.suspect_leader(candidates, at_once);

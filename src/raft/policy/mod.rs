@@ -2,6 +2,7 @@
 //! when a group stops ticking. Each is a small state machine that reads a [`GroupView`] and returns effects.
 
 mod idling;
+mod leader_losses;
 mod node_heartbeats;
 mod promotions;
 mod successor;

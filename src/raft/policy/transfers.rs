@@ -4,6 +4,7 @@
 //! A transfer needs no disk write on the old leader's node, and changes no rule of Raft. The other voters elect the
 //! successor, and the old leader still sends a vote or an acknowledgement only after persisting it.
 
+use super::leader_losses::LeaderLosses;
 use super::{GroupView, PolicyEffect, TransferReason};
 use duramen_model::{NodeId, PeerKind, PeerMessage, ReplicaId};
 
@@ -28,6 +29,7 @@ const TRANSFER_DELAY_TICKS_MAX: u64 = 2;
 
 #[derive(Debug, Default)]
 pub struct Transfers {
+    pub leader_losses: LeaderLosses,
     /// The preferred leader, and the tick since which it has been ready to take over.
     hand_back: Option<(ReplicaId, u64)>,
     /// The number of transfers that this leader has attempted since its node became sick.
@@ -46,7 +48,8 @@ impl Transfers {
             return false;
         }
         let wave = view.group().partition().map_or(0, |(_, number)| number % HAND_BACK_WAVES);
-        let delay_ticks = HAND_BACK_AFTER_ELECTIONS * view.election_ticks()
+        let backoff_ticks = self.leader_losses.delay_ticks(to.node(), view.raft.term());
+        let delay_ticks = backoff_ticks.max(HAND_BACK_AFTER_ELECTIONS * view.election_ticks())
             + u64::from(wave) * HAND_BACK_WAVE_TICKS;
         let is_leaving = !view.env.targets().voters.contains(&view.me());
         self.hand_back.take_if(|(successor, _)| *successor != to);

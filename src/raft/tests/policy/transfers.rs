@@ -1,6 +1,7 @@
 use super::*;
 use crate::raft::PolicyEffect::{Ping, Resign, Transfer};
 use crate::raft::TransferReason::{FullDisk, Placement, UnhealthyNode};
+use std::time::Duration;
 
 fn transfers_to_two(reason: TransferReason, ticks: &[u64]) -> Vec<(u64, PolicyEffect)> {
     ticks.iter().map(|tick| (*tick, Transfer(replica(2), reason))).collect()
@@ -29,6 +30,20 @@ fn a_lost_connection_to_the_preferred_leader_restarts_its_delay() {
         assert_eq!(leader.run_until(10), []);
         leader.policy.transfers.on_peer_lost(NodeId(lost));
         assert_eq!(leader.run_until(35), transfers_to_two(Placement, &[tick]));
+    }
+}
+
+#[test]
+fn leadership_returns_later_to_a_node_that_was_lost_twice_within_a_minute() {
+    let tick = Duration::from_millis(250);
+    for (first_node, first_term, gap_seconds, due_tick) in
+        [(2, 0, 60, 42), (2, 0, 61, 22), (3, 0, 1, 22), (2, 1, 1, 22)]
+    {
+        let mut leader = substitute_leader();
+        let losses = &mut leader.policy.transfers.leader_losses;
+        losses.record(NodeId(first_node), Term(first_term), Duration::ZERO, tick);
+        losses.record(NodeId(2), Term(1), Duration::from_secs(gap_seconds), tick);
+        assert_eq!(leader.run_until(due_tick), transfers_to_two(Placement, &[due_tick]));
     }
 }
 
