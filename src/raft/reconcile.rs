@@ -22,7 +22,7 @@ pub enum MembershipReconcileAction {
 }
 
 /// A Raft group as its leader sees it.
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone, Copy)]
 pub struct LedGroup<'a> {
     pub leader: ReplicaId,
     pub membership: &'a Membership,
@@ -33,6 +33,8 @@ pub struct LedGroup<'a> {
     pub conditions: &'a [ReplicaCondition],
     /// The members on nodes that were removed from the cluster. Keeping them would protect nothing.
     pub abandoned: &'a [ReplicaId],
+    /// Says whether the group must not pass through these voters, because one zone would have too many of them.
+    pub must_avoid: &'a dyn Fn(&BTreeSet<ReplicaId>) -> bool,
 }
 
 impl LedGroup<'_> {
@@ -48,7 +50,8 @@ impl LedGroup<'_> {
         self.condition(replica).is_some_and(|it| it.is_running && it.is_complete)
     }
 
-    /// Returns whether a majority runs during and after the change, and whether the voters that it removes can be spared.
+    /// Returns whether a majority runs during and after the change, the voters that it removes can be spared, and the
+    /// zones allow it.
     fn is_safe(&self, change: &MembershipChange) -> bool {
         let Ok(after) = self.membership.with_change(change) else { return false };
         let removed: Vec<_> = self.membership.voters.difference(&after.voters).copied().collect();
@@ -58,7 +61,9 @@ impl LedGroup<'_> {
         });
         let are_dispensable = removed.iter().all(|replica| self.abandoned.contains(replica))
             || check_removal(&with_promotions.collect::<Vec<_>>(), &removed).is_ok();
-        are_dispensable && after.has_majority(|replica| self.is_running(replica))
+        are_dispensable
+            && after.has_majority(|replica| self.is_running(replica))
+            && !(self.must_avoid)(&after.voters)
     }
 }
 
@@ -67,7 +72,7 @@ impl LedGroup<'_> {
 /// is needed, or if none is safe now.
 ///
 /// Missing replicas join as learners, and become voters when they have caught up. Only then are surplus
-/// voters removed, in the same change if possible.
+/// voters removed, in the same change if possible. A surplus leader hands over, and its successor removes it.
 pub fn reconcile(
     group: &LedGroup<'_>,
     wanted: &[ReplicaId],

@@ -85,6 +85,8 @@ pub enum Feature {
     PlacementOverrides,
     /// Recovery in place of partitions that have lost their majority.
     Recoveries,
+    /// A leader defers a membership change that would give one zone half of the votes, and the planner expects that.
+    JointMoves,
 }
 
 impl Feature {
@@ -118,7 +120,8 @@ impl Feature {
             | Self::MemberOwners
             | Self::CopyRate
             | Self::PlacementOverrides
-            | Self::Recoveries => 17,
+            | Self::Recoveries
+            | Self::JointMoves => 17,
         }
     }
 

@@ -60,6 +60,11 @@ const USAGE_AGE_MAX: Duration = Duration::from_secs(10);
 /// under load, and a plan's cost grows with the number of partitions.
 const REPLAN_AFTER_PER_PARTITION: Duration = Duration::from_millis(2);
 
+/// For this long after a placement step, the controller checks at [`FOLLOW_UP_INTERVAL`]. Nothing signals the report
+/// that a learner has caught up, and small partitions that move one after another would each wait for the next check.
+const FOLLOW_UP_TIME: Duration = Duration::from_secs(2);
+const FOLLOW_UP_INTERVAL: Duration = Duration::from_millis(100);
+
 /// A node that has known no controller for this long starts the wait for a protocol upgrade again. It could have missed
 /// that another node was downgraded in the meantime.
 const UPGRADE_OBSERVATION_GAP_MAX: Duration = Duration::from_secs(600);
@@ -84,11 +89,13 @@ pub(super) async fn run(
         catalogue.mark_unchanged();
         maintenance.run_round(clock.monotonic(), &options).await;
         tokio::time::sleep(options.settle).await;
+        let is_following_up = clock.monotonic() < maintenance.follow_up_until;
+        let interval = if is_following_up { FOLLOW_UP_INTERVAL } else { options.look_every };
         tokio::select! {
             _ = leaders.changed() => {}
             _ = presence.changed() => {}
             _ = catalogue.changed() => {}
-            () = tokio::time::sleep(options.look_every) => {}
+            () = tokio::time::sleep(interval) => {}
         }
     }
 }
@@ -106,6 +113,7 @@ struct ClusterMaintenanceTask {
     balance: BalanceParameters,
     /// The time at which the nodes were last asked for the usage figures in `balance`.
     measured_at: Option<Duration>,
+    follow_up_until: Duration,
 }
 
 impl ClusterMaintenanceTask {
@@ -120,6 +128,7 @@ impl ClusterMaintenanceTask {
             balancer: Balancer::default(),
             balance: BalanceParameters::default(),
             measured_at: None,
+            follow_up_until: Duration::ZERO,
         }
     }
 
@@ -172,6 +181,7 @@ impl ClusterMaintenanceTask {
             tokio::time::timeout(PROPOSAL_TIMEOUT, self.control.change_all(None, steps)).await;
         match proposed {
             Ok(Ok(answers)) => {
+                self.follow_up_until = now + FOLLOW_UP_TIME;
                 for answer in answers {
                     if let Err(rejection) = answer.outcome {
                         debug!(self.logger, "skipped a stale placement step"; "reason" => %rejection);

@@ -8,6 +8,7 @@ use crate::raft::{
 use duramen_api::cluster_observer::ClusterObserver;
 use duramen_metadata::cluster::NodeState;
 use duramen_metadata::cluster::view::{ClusterSnapshot, NodeSelfReportedHealth};
+use duramen_metadata::cluster::zone_tolerance::VoterChange;
 use duramen_metadata::coverage_point;
 use duramen_model::NodeId;
 use slog::{debug, info};
@@ -127,6 +128,11 @@ impl GroupEnvironment for RaftPlan {
 
     fn targets(&self) -> Arc<TargetMembers> {
         self.wanted.load_full()
+    }
+
+    fn must_wait(&self, change: &VoterChange<'_>) -> bool {
+        let catalogue = self.leadership.names().catalogue();
+        change.must_wait(&catalogue, &self.leadership.conditions().overrides())
     }
 
     fn planned_incarnation(&self) -> u32 {

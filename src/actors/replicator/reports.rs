@@ -77,6 +77,7 @@ impl SentReports {
             // The replica may have been elected since it was measured.
             leaderless: replica.is_leaderless && !self.led_groups.contains_key(group),
             lagging_nodes: replica.lagging.iter().map(|node| node.0).collect(),
+            caught_up_learners: replica.caught_up_learners.iter().map(|id| id.raw()).collect(),
         });
         let removed = before.replicas.keys().filter(|group| !now.replicas.contains_key(group));
         pb::NodeStatusChange {

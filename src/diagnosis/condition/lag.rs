@@ -9,6 +9,8 @@ use std::time::Duration;
 
 /// The time for which a follower may lack one of the leader's entries before it is reported as lagging.
 pub(crate) const LAG_MAX: Duration = Duration::from_secs(10);
+/// The time by which a learner that has finished its copy may be behind. Under load it never has the newest entries.
+const CAUGHT_UP_LAG_MAX: Duration = Duration::from_secs(3);
 
 /// Samples of a log's end during the last [`LAG_MAX`], plus one older sample. Followers take samples too, so that a
 /// replica that lags does not count as in sync again after each election.
@@ -46,6 +48,12 @@ impl LogEndSamples {
         is_known
             && self.samples.front().is_some_and(|(seen, due)| is_old(*seen, now) && matched < *due)
     }
+
+    /// Returns whether a learner that is known to hold the entries up to `matched` has finished its copy.
+    pub fn has_caught_up(&self, matched: RaftIndex, now: Duration) -> bool {
+        let due = self.samples.iter().rfind(|(seen, _)| *seen + CAUGHT_UP_LAG_MAX <= now);
+        due.or(self.samples.back()).is_some_and(|(_, end)| matched >= RaftIndex(1).max(*end))
+    }
 }
 
 fn is_old(seen: Duration, now: Duration) -> bool {
@@ -68,6 +76,19 @@ mod tests {
             assert_eq!(ends.is_lagging(RaftIndex(due - 1), now), second >= 10);
         }
         assert_eq!(ends.samples.len(), 11);
+    }
+
+    #[test]
+    fn a_learner_has_caught_up_if_it_lacks_only_recent_entries() {
+        let mut ends = LogEndSamples::default();
+        for (second, last, due) in
+            [(0, 10, 10), (1, 20, 20), (3, 30, 10), (4, 40, 20), (60, 40, 40)]
+        {
+            let now = Duration::from_secs(second);
+            ends.observe(Term(1), RaftIndex(last), RaftIndex(last), now);
+            assert!(ends.has_caught_up(RaftIndex(due), now));
+            assert!(!ends.has_caught_up(RaftIndex(due - 1), now));
+        }
     }
 
     #[test]

@@ -113,6 +113,8 @@ fn status_of(handle: &PartitionHandle, ends: &mut LogEndSamples, now: Duration) 
     // A leader without followers does not tick, so it does not update its own progress.
     let voters = replica.progress.iter().filter(|it| !it.is_learner && replica.progress.len() > 1);
     let lagging = voters.filter(|voter| ends.is_lagging(voter.matched, now));
+    let caught_up =
+        replica.progress.iter().filter(|it| it.is_learner && ends.has_caught_up(it.matched, now));
     ReplicaStatus {
         bytes: size_bytes(handle),
         copy_bytes_per_second: 0,
@@ -120,5 +122,6 @@ fn status_of(handle: &PartitionHandle, ends: &mut LogEndSamples, now: Duration) 
         term,
         is_leaderless: replica.leader.is_none(),
         lagging: lagging.map(|voter| voter.replica.node()).collect(),
+        caught_up_learners: caught_up.map(|learner| learner.replica).collect(),
     }
 }

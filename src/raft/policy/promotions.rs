@@ -5,8 +5,10 @@ use super::{GroupView, PolicyEffect, TransferReason};
 use crate::raft::reconcile::{LedGroup, MembershipReconcileAction, reconcile};
 use crate::raft::{CatchUpRound, MemberStep, ReplicaProgress, Role};
 use duramen_metadata::cluster::view::ReplicaCondition;
+use duramen_metadata::cluster::zone_tolerance::VoterChange;
 use duramen_metadata::injected::{InjectedBug, is_injected};
-use duramen_model::{GroupId, PeerKind, PeerMessage, Term};
+use duramen_model::{GroupId, PeerKind, PeerMessage, ReplicaId, Term};
+use std::collections::BTreeSet;
 
 #[derive(Debug, Default)]
 pub struct Promotions {
@@ -47,7 +49,7 @@ impl Promotions {
             effects.push(PolicyEffect::Ping);
             Box::new(begin_round(view))
         });
-        match next_step(view, round) {
+        match next_step(view, round, |change| view.env.must_wait(change)) {
             None => {}
             Some(MembershipReconcileAction::Transfer(to)) => {
                 effects.push(PolicyEffect::Transfer(to, TransferReason::Placement));
@@ -83,7 +85,8 @@ pub(super) fn has_possible_step(view: &GroupView<'_>) -> bool {
     for member in view.raft.membership().members() {
         round.record_response(member);
     }
-    next_step(view, &round).is_some()
+    // A step that waits for the sake of zones counts too. It can become due without a change of the targets.
+    next_step(view, &round, |_| false).is_some()
 }
 
 fn begin_round(view: &GroupView<'_>) -> CatchUpRound {
@@ -92,7 +95,11 @@ fn begin_round(view: &GroupView<'_>) -> CatchUpRound {
 }
 
 /// Returns the membership change or transfer that brings the group closer to its targets, if one is possible now.
-fn next_step(view: &GroupView<'_>, round: &CatchUpRound) -> Option<MembershipReconcileAction> {
+fn next_step(
+    view: &GroupView<'_>,
+    round: &CatchUpRound,
+    must_wait: impl Fn(&VoterChange<'_>) -> bool,
+) -> Option<MembershipReconcileAction> {
     // A member that the catalogue does not list yet must not be removed.
     if view.raft.role() != Role::Leader || view.has_member_newer_than_catalogue() {
         return None;
@@ -102,6 +109,14 @@ fn next_step(view: &GroupView<'_>, round: &CatchUpRound) -> Option<MembershipRec
     let progress = view.raft.progress();
     let abandoned: Vec<_> =
         members.voters.iter().copied().filter(|voter| view.env.is_removed(voter.node())).collect();
+    let must_avoid = |after: &BTreeSet<ReplicaId>| {
+        must_wait(&VoterChange {
+            group: view.group(),
+            before: &members.voters,
+            after,
+            wanted: &targets.voters,
+        })
+    };
     let group = LedGroup {
         leader: view.me(),
         membership: &members,
@@ -109,6 +124,7 @@ fn next_step(view: &GroupView<'_>, round: &CatchUpRound) -> Option<MembershipRec
         last: view.raft.last(),
         conditions: &member_conditions(view, &progress, round),
         abandoned: &abandoned,
+        must_avoid: &must_avoid,
     };
     match reconcile(&group, &targets.voters, &targets.learners)? {
         MembershipReconcileAction::Transfer(to)

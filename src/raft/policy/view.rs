@@ -2,6 +2,7 @@
 
 use crate::raft::{PartitionRaft, ReplicaProgress};
 use duramen_metadata::cluster::view::{ClusterSnapshot, NodeSelfReportedHealth};
+use duramen_metadata::cluster::zone_tolerance::VoterChange;
 use duramen_model::{GroupId, NodeId, ReplicaId};
 use std::sync::Arc;
 
@@ -24,6 +25,8 @@ pub trait GroupEnvironment {
     fn own_condition(&self) -> Arc<NodeSelfReportedHealth>;
     fn snapshot(&self) -> ClusterSnapshot;
     fn targets(&self) -> Arc<TargetMembers>;
+    /// Returns [`VoterChange::must_wait`] for the node's catalogue.
+    fn must_wait(&self, change: &VoterChange<'_>) -> bool;
     /// Returns the highest replica incarnation in the catalogue from which the targets come.
     fn planned_incarnation(&self) -> u32;
 }

@@ -46,7 +46,15 @@ fn reconcile(
 ) -> Option<MembershipReconcileAction> {
     let conditions = &conditions(me, membership, progress, RaftIndex(last.0.saturating_sub(50)));
     super::reconcile(
-        &LedGroup { leader: me, membership, progress, last, conditions, abandoned: &[] },
+        &LedGroup {
+            leader: me,
+            membership,
+            progress,
+            last,
+            conditions,
+            abandoned: &[],
+            must_avoid: &|_| false,
+        },
         voters,
         learners,
     )

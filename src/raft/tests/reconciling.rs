@@ -190,6 +190,7 @@ fn a_leader_keeps_the_only_intact_replica_unless_its_node_was_removed() {
         last,
         conditions: &conditions,
         abandoned: &[],
+        must_avoid: &|_| false,
     };
     assert_eq!(crate::raft::reconcile(&group, &[me], &[]), None);
     let removal =

@@ -129,7 +129,9 @@ impl ClusterView {
             }
             let goal = goals.of_partition(group, topic, snapshot.overrides());
             let has = count_active_replicas(catalogue, placement);
-            if has < goal {
+            if has < goal
+                && has + snapshot.count_awaiting_replacement(catalogue, group, placement) < goal
+            {
                 add(&TOO_FEW_REPLICAS, format!("{has} of {goal} replicas"));
             }
         }

@@ -6,7 +6,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::CONDITION_REPLICAS_MAX;
 use duramen_metadata::cluster::CLUSTER_NODES_MAX;
 use duramen_metadata::cluster::view::{MemoryPoolStatus, NodeStatusReport, ReplicaStatus};
-use duramen_model::{GroupId, NodeId, Term, Timestamp};
+use duramen_model::{GroupId, NodeId, ReplicaId, Term, Timestamp};
 use std::sync::Arc;
 
 /// The maximum number of ports that are read from one peer's health report.
@@ -73,6 +73,7 @@ pub fn apply_status_change(
         if status.replicas.len() < CONDITION_REPLICAS_MAX {
             let mut lagging: Vec<_> = nodes(changed.lagging_nodes).collect();
             lagging.shrink_to_fit();
+            let learners = changed.caught_up_learners.iter().take(CLUSTER_NODES_MAX);
             let replica = ReplicaStatus {
                 bytes: changed.bytes,
                 copy_bytes_per_second: changed.copy_bytes_per_second,
@@ -80,6 +81,7 @@ pub fn apply_status_change(
                 term: Term(changed.term),
                 is_leaderless: changed.leaderless,
                 lagging,
+                caught_up_learners: learners.copied().filter_map(ReplicaId::from_raw).collect(),
             };
             Arc::make_mut(&mut status.replicas).insert(group, replica);
         }

@@ -35,6 +35,8 @@ mod users;
 #[doc(hidden)]
 pub mod view;
 mod voters;
+#[doc(hidden)]
+pub mod zone_tolerance;
 
 pub use access::{Access, AccessChange, OnBehalf};
 pub use balance::{BALANCE_AFTER, BalanceParameters, Balancer, ClusterBalancingMode, Usage};

@@ -46,8 +46,10 @@ pub fn plan_with(
     balance: &BalanceParameters,
     steps_max: usize,
 ) -> Vec<Command> {
-    PlannerInputs::from_liveness(catalogue, liveness, unwritable)
-        .plan(catalogue, balance, steps_max)
+    let inputs = PlannerInputs::from_liveness(catalogue, liveness, unwritable);
+    let mut steps = inputs.plan(catalogue, balance, steps_max);
+    steps.truncate(steps_max);
+    steps
 }
 
 /// Returns the Raft groups that would lose their majority if `node` were removed now, because too few of their voters

@@ -10,6 +10,7 @@ use super::*;
 use duramen_metadata::cluster::view::{
     ClusterSnapshot, NodeSelfReportedHealth, NodeView, Reachability,
 };
+use duramen_metadata::cluster::zone_tolerance::VoterChange;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ struct FakeEnvironment {
     connected: Vec<u32>,
     conditions: BTreeMap<u32, NodeSelfReportedHealth>,
     targets: Vec<u32>,
+    avoids_four_voters: bool,
     planned_incarnation: u32,
 }
 
@@ -56,6 +58,10 @@ impl GroupEnvironment for FakeEnvironment {
         Arc::new(TargetMembers { voters, learners: Vec::new() })
     }
 
+    fn must_wait(&self, change: &VoterChange<'_>) -> bool {
+        self.avoids_four_voters && change.after.len() == 4
+    }
+
     fn planned_incarnation(&self) -> u32 {
         self.planned_incarnation
     }
@@ -83,6 +89,7 @@ impl Fixture {
                 connected: vec![2, 3, 4],
                 conditions: BTreeMap::new(),
                 targets: targets.to_vec(),
+                avoids_four_voters: false,
                 planned_incarnation: u32::MAX,
             },
             tick: 0,

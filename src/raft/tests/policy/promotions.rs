@@ -74,3 +74,31 @@ fn a_member_that_is_newer_than_the_catalogue_is_not_removed() {
     leader.env.planned_incarnation = replica(3).incarnation();
     assert_eq!(leader.run_until(41), [(41, ConfirmTargets), (41, change(Remove(replica(3))))]);
 }
+
+/// Returns an idle leader at tick 200, whose learner has caught up but must not become a fourth voter.
+fn leader_with_waiting_learner() -> Fixture {
+    let mut leader = leader_with_learner();
+    leader.env.avoids_four_voters = true;
+    leader.is_confirmed = true;
+    leader.has_work = false;
+    acknowledge(&mut leader.raft, 4, 2);
+    let effects = leader.run_until(200);
+    assert!(effects.iter().all(|(_, effect)| *effect == Ping), "{effects:?}");
+    leader
+}
+
+#[test]
+fn a_waiting_learner_is_promoted_together_with_a_removal() {
+    let mut leader = leader_with_waiting_learner();
+    leader.env.targets = vec![1, 2, 4];
+    let steps = vec![AddVoter(replica(4)), Remove(replica(3))];
+    assert_eq!(leader.run_until(201), [(201, PolicyEffect::Change(MembershipChange { steps }))]);
+}
+
+#[test]
+fn a_leader_hands_over_before_a_waiting_learner_replaces_it() {
+    let mut leader = leader_with_waiting_learner();
+    leader.env.targets = vec![2, 3, 4];
+    let transfer = PolicyEffect::Transfer(replica(2), TransferReason::Placement);
+    assert_eq!(leader.run_until(201), [(201, transfer)]);
+}

@@ -129,6 +129,9 @@ pub struct ReplicaStatusChange {
     /// The approximate memory of the service that keeps its state in this partition, once that state is loaded.
     #[prost(uint64, optional, tag = "7")]
     pub state_bytes: ::core::option::Option<u64>,
+    /// The ids of this leader's learners that have finished their copies.
+    #[prost(fixed64, repeated, tag = "8")]
+    pub caught_up_learners: ::prost::alloc::vec::Vec<u64>,
 }
 /// The health problems of a running node. Earlier releases neither send nor read this message.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

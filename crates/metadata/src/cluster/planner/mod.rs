@@ -8,6 +8,7 @@
 //! then the worst. Both choices use the same measures in the same order, so every move improves the first measure that
 //! it changes, and moving comes to an end.
 
+mod joint_changes;
 mod leaders;
 mod moves;
 mod new_partitions;
@@ -63,7 +64,7 @@ impl PlannerInputs {
     }
 
     /// Returns up to `steps_max` consecutive steps that can be taken now: all repairs, and as much balancing as
-    /// `balance` allows.
+    /// `balance` allows. Only the steps of one joint change can exceed the limit, because they must be stored together.
     pub fn plan(
         &self,
         catalogue: &Catalogue,
@@ -72,10 +73,14 @@ impl PlannerInputs {
     ) -> Vec<Command> {
         let mut ahead = Cow::Borrowed(catalogue);
         let mut sizes = OnceCell::new();
-        let mut steps = Vec::new();
-        while steps.len() < steps_max {
+        let mut steps: Vec<Command> = Vec::new();
+        loop {
             let planner = PlacementPlanner { sizes, ..PlacementPlanner::new(&ahead, self) };
-            let Some(step) = planner.next_step(balance) else { break };
+            let mut next = steps.last().and_then(|previous| planner.step_joined_to(previous));
+            if next.is_none() && steps.len() < steps_max {
+                next = planner.next_step(balance);
+            }
+            let Some(step) = next else { break };
             sizes = planner.sizes;
             // Do not propose a step that the catalogue rejects, because it would be planned again forever.
             if ahead.to_mut().apply(&step).is_err() {
@@ -141,7 +146,7 @@ pub(super) struct PlacementPlanner<'a> {
     pub loads: NodeLoads,
     /// The zone of each active node that has one, as the lowest id in that zone.
     zones: BTreeMap<NodeId, NodeId>,
-    /// The number of joining replicas on reachable nodes, without `requested_copies`.
+    /// The number of joining replicas on reachable nodes, without `requested_copies` and those that only wait for a vote.
     copies_under_way: usize,
     /// The number of copies that only operators' moves need.
     requested_copies: usize,
@@ -169,6 +174,11 @@ impl<'a> PlacementPlanner<'a> {
             disks: OnceCell::new(),
             topic_loads: OnceCell::new(),
         };
+        if planner.copies_under_way > 0 {
+            let waiting: usize =
+                planner.partitions().map(|it| planner.waiting_nodes(it).len()).sum();
+            planner.copies_under_way -= waiting;
+        }
         planner.requested_copies = planner.count_requested_copies();
         planner.copies_under_way -= planner.requested_copies;
         planner

@@ -1,5 +1,5 @@
 //! Starts moving a replica of a complete partition: to another zone, to an emptier disk, or to a node with fewer
-//! replicas. `repair.rs` ends the move, by dropping the surplus replica once the new one votes.
+//! replicas. `repair.rs` ends the move, by dropping the surplus replica once the new one has caught up.
 
 use super::{PlacementPlanner, PlannedPartition, TopicSpread};
 use crate::cluster::balance::{BalanceParameters, PartitionMoveCost, Tolerance};
@@ -26,10 +26,12 @@ impl PlacementPlanner<'_> {
         able.collect()
     }
 
-    /// Returns whether no replica is joining or leaving.
+    /// Returns whether no replica is being copied or is leaving.
     pub fn has_no_replica_moves(&self) -> bool {
-        let mut replicas = self.catalogue.partitions().flat_map(|(.., it)| &it.replicas);
-        replicas.all(|replica| replica.state == ReplicaState::Member)
+        self.partitions().all(|partition| {
+            let members = partition.placement.nodes_in(ReplicaState::Member).count();
+            members + self.waiting_nodes(partition).len() == partition.placement.replicas.len()
+        })
     }
 
     /// Returns whether reports are about to arrive, after which there may be more to move.

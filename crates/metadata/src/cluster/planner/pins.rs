@@ -1,6 +1,5 @@
-//! Brings a pinned partition to the nodes that an operator has chosen. The old replicas stay until all new ones vote,
-//! so cancelling a move rarely copies anything back. Only a move within zones replaces them one by one. `repair.rs`
-//! takes the steps, with its usual checks.
+//! Brings a pinned partition to the nodes that an operator has chosen. The old replicas stay until all new ones have
+//! caught up, so cancelling a move rarely copies anything back. `repair.rs` takes the steps, with its usual checks.
 
 use super::{PlacementPlanner, PlannedPartition};
 use crate::cluster::catalogue::ReplicaState;
@@ -27,7 +26,8 @@ impl PlacementPlanner<'_> {
         let moving = self.partitions().filter(|it| it.pin.is_some_and(PartitionPin::is_moving));
         let copies = moving.map(|partition| {
             let joining = partition.placement.nodes_in(ReplicaState::Joining);
-            let running = joining.filter(|node| self.node(*node).is_reachable()).count();
+            let running = joining.filter(|node| self.node(*node).is_reachable()).count()
+                - self.waiting_nodes(partition).len();
             running.min(self.replica_count(partition).saturating_sub(partition.goal))
         });
         copies.sum()
@@ -40,29 +40,9 @@ impl PlacementPlanner<'_> {
         {
             return None;
         }
-        let pin = pin?;
-        // A leader removes no voter while a replica is joining, so the previous replacement must be complete.
-        let is_replacing = self.replica_count(partition) > pin.target.len()
-            || placement.nodes_in(ReplicaState::Leaving).next().is_some();
-        if is_replacing && self.replaces_one_by_one(partition) {
-            return None;
-        }
-        let mut missing = pin.missing_nodes(self.catalogue, placement);
+        let mut missing = pin?.missing_nodes(self.catalogue, placement);
         missing
             .find(|node| placement.on(*node).is_none() && self.obstacle(partition, *node).is_none())
-    }
-
-    /// Returns whether the target survives the loss of any zone, and shares a zone with an old replica. If the old
-    /// replicas all stayed, that zone could hold half of the voters until the slowest copy had ended.
-    pub(super) fn replaces_one_by_one(&self, partition: PlannedPartition<'_>) -> bool {
-        let Some(pin) = partition.pin else { return false };
-        let targets_in_zone_of = |node: NodeId| {
-            let Some(zone) = self.zones.get(&node) else { return 0 };
-            pin.target.iter().filter(|other| self.zones.get(*other) == Some(zone)).count()
-        };
-        let mut hosts = partition.placement.replicas.iter().map(|replica| replica.id.node());
-        pin.target.iter().all(|node| 2 * targets_in_zone_of(*node) < pin.target.len())
-            && hosts.any(|node| !partition.is_pinned_to(node) && targets_in_zone_of(node) > 0)
     }
 
     /// Returns the reason why a node of the partition's target does not get its replica, if there is one.
@@ -104,11 +84,11 @@ impl PlacementPlanner<'_> {
     pub(super) fn has_surplus(&self, partition: PlannedPartition<'_>) -> bool {
         let PlannedPartition { placement, goal, pin, .. } = partition;
         let Some(pin) = pin else { return self.replica_count(partition) > goal };
-        let has_arrived = pin.missing_nodes(self.catalogue, placement).next().is_none();
-        let members = placement.staying().filter(|replica| self.may_lead(replica)).count();
-        let has_replacement = members > pin.target.len() && self.replaces_one_by_one(partition);
+        let waiting = self.waiting_nodes(partition);
+        let has_arrived =
+            pin.missing_nodes(self.catalogue, placement).all(|node| waiting.contains(&node));
         self.replica_count(partition) > pin.target.len()
-            && (has_arrived || has_replacement || placement.replicas.len() >= REPLICAS_MAX)
+            && (has_arrived || placement.replicas.len() >= REPLICAS_MAX)
     }
 
     /// Returns a joining replica that is outside the partition's target, and that the partition can spare.
@@ -116,9 +96,10 @@ impl PlacementPlanner<'_> {
         if partition.pin.is_none() || self.replica_count(partition) <= partition.goal {
             return None;
         }
+        let mut joining = partition.placement.nodes_in(ReplicaState::Joining);
+        let node = joining.find(|node| !partition.is_pinned_to(*node))?;
         let mut replicas = self.conditions(partition);
-        let copy =
-            replicas.iter_mut().find(|it| !it.is_voter && !partition.is_pinned_to(it.id.node()))?;
+        let copy = replicas.iter_mut().find(|it| it.id.node() == node)?;
         // The leader may have promoted the replica already, so the catalogue counts it as a voter once it is leaving.
         copy.is_voter = true;
         copy.is_complete = true;
@@ -128,9 +109,10 @@ impl PlacementPlanner<'_> {
 
     /// Returns whether an operator's move keeps its partial copy on an unreachable node, to continue it later.
     pub(super) fn awaits_target_node(&self, partition: PlannedPartition<'_>, node: NodeId) -> bool {
-        let members = partition.placement.staying().filter(|replica| self.may_lead(replica));
+        // A replica that was dropped in favour of this copy still votes.
+        let voters = partition.placement.voters().filter(|id| self.is_active(id.node()));
         partition.is_pinned_to(node)
             && !self.node(node).is_reachable()
-            && members.count() >= partition.goal
+            && voters.count() >= partition.goal
     }
 }

@@ -35,12 +35,18 @@ impl PlacementPlanner<'_> {
         if let Some(node) = self.next_target_node(partition) {
             return Some(partition.add_replica(node));
         }
-        let prefer = |replica| Command::PreferLeader { group: group.raw(), replica };
         if let Some(replica) =
             self.pinned_leader(partition).or_else(|| self.better_leader(partition))
         {
-            return Some(prefer(replica));
+            return Some(Command::PreferLeader { group: group.raw(), replica });
         }
+        self.drop_step(partition)
+    }
+
+    /// Returns the step that drops a replica, or that first chooses another preferred leader.
+    pub(super) fn drop_step(&self, partition: PlannedPartition<'_>) -> Option<Command> {
+        let PlannedPartition { group, placement, .. } = partition;
+        let prefer = |replica| Command::PreferLeader { group: group.raw(), replica };
         let replica = self.replica_to_drop(partition).ok()??;
         if placement.staying().next()?.id == replica {
             return self.successor(partition, Some(replica)).map(prefer);
@@ -84,19 +90,27 @@ impl PlacementPlanner<'_> {
                 self.catalogue.node_name(node)
             ));
         }
-        let risk = match leaving_replica(partition) {
-            Some(leaving) => check_removal(&self.conditions(partition), &[leaving]).err(),
-            None => self.replica_to_drop(partition).err(),
+        let leaving = leaving_replicas(partition);
+        let risk = if leaving.is_empty() {
+            self.replica_to_drop(partition).err()
+        } else {
+            check_removal(&self.conditions(partition), &leaving).err()
         };
         risk.map(|risk| format!("a replica stays, because without it {risk}"))
     }
 
     /// Describes the replicas. Those on nodes in maintenance count as stopped, because they may stop at any time.
+    /// Learners that have caught up count as voters, because a leader promotes them no later than it removes a voter.
     pub(super) fn conditions(&self, partition: PlannedPartition<'_>) -> Vec<ReplicaCondition> {
-        let mut replicas = self.inputs.snapshot.replicas(partition.group, partition.placement);
-        for replica in replicas.iter_mut().filter(|it| self.node(it.id.node()).is_in_maintenance())
-        {
-            replica.is_running = false;
+        let PlannedPartition { group, placement, .. } = partition;
+        let mut replicas = self.inputs.snapshot.replicas(group, placement);
+        for replica in &mut replicas {
+            replica.is_running &= !self.node(replica.id.node()).is_in_maintenance();
+            if !replica.is_voter && self.inputs.snapshot.is_promotable(group, placement, replica.id)
+            {
+                replica.is_voter = true;
+                replica.is_complete = true;
+            }
         }
         replicas
     }
@@ -109,13 +123,17 @@ impl PlacementPlanner<'_> {
     /// Returns the node of a healthy replica that is leaving, but has become necessary since it was chosen. Its leader
     /// refuses to remove it. Adding it again lets a later step make a better choice.
     fn wrongly_dropped(&self, partition: PlannedPartition<'_>) -> Option<NodeId> {
-        let leaving = leaving_replica(partition)?;
+        let leaving = leaving_replicas(partition);
+        if leaving.is_empty() || !self.catalogue.supports(Feature::RevocableDrops) {
+            return None;
+        }
         let replicas = self.conditions(partition);
-        let is_wrong = self.catalogue.supports(Feature::RevocableDrops)
-            && self.is_active(leaving.node())
-            && replicas.iter().any(|replica| replica.id == leaving && replica.is_in_sync())
-            && check_removal(&replicas, &[leaving]).is_err();
-        is_wrong.then(|| leaving.node())
+        let is_unsafe =
+            check_removal(&replicas, &leaving).is_err() && !self.awaits_learner_report(partition);
+        let healthy = replicas.iter().filter(|it| leaving.contains(&it.id) && it.is_in_sync());
+        healthy.map(|replica| replica.id.node()).find(|node| {
+            self.is_active(*node) && (is_unsafe || self.has_lost_replacement(partition, *node))
+        })
     }
 
     /// Returns the reachable, active nodes that have no replica of the partition, and are not in maintenance.
@@ -214,19 +232,22 @@ impl PlacementPlanner<'_> {
         if let Some(stuck) = joining().find(|it| self.should_cancel(partition, it)) {
             return Ok(Some(stuck.id));
         }
-        // Remove one voter at a time: a leaving replica must be gone before the next one leaves.
-        if leaving_replica(partition).is_some() {
+        // A leaving replica must be gone before the next one leaves, unless they have to leave together.
+        let leaving = leaving_replicas(partition);
+        if leaving.is_empty() {
+            if let Some(copy) = self.unwanted_copy(partition) {
+                return Ok(Some(copy));
+            }
+        } else if !self.needs_further_drop(partition) {
             return Ok(None);
         }
-        if let Some(copy) = self.unwanted_copy(partition) {
-            return Ok(Some(copy));
-        }
-        // An old replica stays until its successor has copied everything, and votes.
-        if joining().any(|replica| !self.is_absent(replica.id.node())) {
+        // An old replica stays until its successor has copied everything, and votes or waits for a joint change.
+        let waiting = self.waiting_nodes(partition);
+        if joining().any(|it| !self.is_absent(it.id.node()) && !waiting.contains(&it.id.node())) {
             return Ok(None);
         }
-        let able = placement.staying().filter(|replica| self.can_lead(replica)).count();
-        let members = placement.staying().filter(|replica| self.may_lead(replica)).count();
+        let able = placement.staying().filter(|it| self.can_lead(it)).count() + waiting.len();
+        let members = placement.staying().filter(|it| self.may_lead(it)).count() + waiting.len();
         // A leaving node's replica waits for its successor even if the only node for that is down, unless it is useless.
         let is_due = |replica: &ReplicaCondition| {
             let is_waiting_futile = (members >= goal || !replica.is_running)
@@ -236,12 +257,18 @@ impl PlacementPlanner<'_> {
         let replicas = self.conditions(partition);
         let mut candidates = replicas.clone();
         candidates.retain(|it| has_surplus && !partition.is_pinned_to(it.id.node()) || is_due(it));
+        // If only a learner could succeed the preferred leader, another replica has to make way for that learner first.
+        let first = placement.staying().next().map(|replica| replica.id);
+        let kept =
+            first.filter(|_| !waiting.is_empty() && self.successor(partition, first).is_none());
+        candidates.retain(|it| !leaving.contains(&it.id) && Some(it.id) != kept);
         candidates.sort_by_cached_key(|replica| {
             Reverse((is_due(replica), self.drop_priority(partition, replica)))
         });
         let mut outcome = Ok(None);
         for candidate in candidates {
-            match check_removal(&replicas, &[candidate.id]) {
+            let removed: Vec<_> = leaving.iter().copied().chain([candidate.id]).collect();
+            match check_removal(&replicas, &removed) {
                 Ok(()) => return Ok(Some(candidate.id)),
                 Err(risk) => outcome = outcome.and(Err(risk)),
             }
@@ -255,7 +282,7 @@ impl PlacementPlanner<'_> {
     }
 
     /// Returns whether the joining replica on `node` cannot finish its copy, because it or its node has failed.
-    fn is_copy_stuck(&self, group: GroupId, node: NodeId) -> bool {
+    pub(super) fn is_copy_stuck(&self, group: GroupId, node: NodeId) -> bool {
         let view = self.node(node);
         self.is_absent(node) || view.is_reachable() && view.has_reported() && !view.can_host(group)
     }
@@ -288,12 +315,9 @@ impl PlacementPlanner<'_> {
     ) -> impl Ord + use<> {
         let node = replica.id.node();
         let is_damaged = replica.is_damaged && !is_injected(InjectedBug::DropIntactReplicas);
-        let zone_mates = self.zone_mates(partition.placement, node, None);
         (
-            // Dropping a sick replica of another zone instead would give this zone the majority during the next copy.
-            zone_mates > 0 && self.replaces_one_by_one(partition),
             (!replica.is_running, is_damaged, !replica.can_store, !replica.is_complete),
-            zone_mates,
+            self.zone_mates(partition.placement, node, None),
             self.disks().get(node).pressure_removing(self.sizes().get(partition.group)),
             self.loads.replicas(node),
             self.topic_load(partition.topic, node).replicas,
@@ -302,7 +326,7 @@ impl PlacementPlanner<'_> {
     }
 }
 
-fn leaving_replica(partition: PlannedPartition<'_>) -> Option<ReplicaId> {
-    let mut replicas = partition.placement.replicas.iter();
-    replicas.find(|replica| replica.state == ReplicaState::Leaving).map(|replica| replica.id)
+fn leaving_replicas(partition: PlannedPartition<'_>) -> Vec<ReplicaId> {
+    let replicas = partition.placement.replicas.iter();
+    replicas.filter(|it| it.state == ReplicaState::Leaving).map(|it| it.id).collect()
 }

@@ -8,6 +8,7 @@ mod catalogue;
 mod explicit_assignment;
 mod hidden_settings;
 mod internal_topics;
+mod joint_changes;
 mod overrides;
 mod placement;
 mod random_clusters;

@@ -54,50 +54,6 @@ fn a_moved_partition_stays_in_one_zone_until_it_is_released() {
 }
 
 #[test]
-fn a_move_within_zones_has_one_voter_in_each_zone_during_every_copy() {
-    let mut cluster = ReportingCluster::of("abcabc", 1024 * MIB);
-    assert_eq!(hosts(&cluster), [1, 2, 3]);
-    cluster.request(move_to(&[4, 5, 6]));
-    for expected in [[1, 2, 3, 4], [2, 3, 4, 5], [3, 4, 5, 6]] {
-        // The group first promotes the new replica, and then removes the old one.
-        for _ in 0..2 {
-            cluster.step(REPAIRS, 9);
-            assert_eq!(hosts(&cluster), expected);
-            cluster.groups_follow(|| true);
-        }
-    }
-    assert_eq!((hosts(&cluster), pin_state(&cluster)), (vec![4, 5, 6], Some(&PinState::Reached)));
-}
-
-#[test]
-fn a_move_within_zones_keeps_one_voter_in_each_zone_while_a_target_is_down() {
-    let mut cluster = ReportingCluster::of("abcabc", 1024 * MIB);
-    cluster.request(move_to(&[4, 5, 3]));
-    cluster.failures.insert(NodeId(5), Failure::Down);
-    cluster.settle();
-    assert_eq!(hosts(&cluster), [2, 3, 4]);
-
-    cluster.failures.clear();
-    cluster.step(REPAIRS, 9);
-    cluster.failures.insert(NodeId(5), Failure::Down);
-    cluster.settle();
-    assert_eq!(hosts(&cluster), [2, 3, 4, 5], "an unfinished copy replaces nothing");
-
-    assert_eq!(cluster.request(cancel()), None);
-    cluster.settle_with(REPAIRS);
-    assert_eq!((hosts(&cluster), pin_state(&cluster)), (vec![1, 2, 3], None));
-}
-
-#[test]
-fn a_move_within_zones_keeps_its_voter_in_a_zone_that_is_down() {
-    let mut cluster = ReportingCluster::of("abcabc", 1024 * MIB);
-    cluster.failures.extend([2, 5].map(|node| (NodeId(node), Failure::Down)));
-    cluster.request(move_to(&[4, 5, 6]));
-    cluster.settle();
-    assert_eq!(hosts(&cluster), [2, 4, 6]);
-}
-
-#[test]
 fn a_blocked_move_drops_nothing_and_cancelling_it_copies_nothing() {
     let mut cluster = five_nodes();
     cluster.failures.insert(NodeId(5), Failure::Down);

@@ -103,13 +103,21 @@ fn assert_nothing_is_left_to_do(cluster: &ReportingCluster) {
     let active = cluster.catalogue.active_nodes().map(|(id, _)| (id, cluster.used_bytes(id)));
     let active: BTreeMap<_, _> = active.collect();
     for (group, _, topic, placement) in cluster.catalogue.partitions() {
-        assert!(
-            placement.replicas.iter().all(|it| it.state == ReplicaState::Member),
-            "{placement:?}"
-        );
-        let hosts: Vec<_> = placement.voters().map(ReplicaId::node).collect();
+        let hosts: Vec<_> = placement.replicas.iter().map(|it| it.id.node()).collect();
         let staying = hosts.iter().filter(|node| active.contains_key(node)).count();
         let goal = active.len().min(topic.replication_factor as usize);
+        // While another replica fits nowhere, a learner gets no vote that would give its zone half of them.
+        let voters = || placement.voters().map(ReplicaId::node);
+        let must_wait = |it: &Replica| {
+            it.state == ReplicaState::Joining
+                && staying < goal
+                && 2 * zone_counts(cluster, voters().chain([it.id.node()]))[0]
+                    == voters().count() + 1
+        };
+        assert!(
+            placement.replicas.iter().all(|it| it.state == ReplicaState::Member || must_wait(it)),
+            "{placement:?}"
+        );
         assert!(staying < goal || hosts.len() == goal, "{group} has a surplus: {placement:?}");
         let now = zone_counts(cluster, hosts.iter().copied());
         for (target, used_bytes) in active.iter().filter(|(node, _)| !hosts.contains(node)) {

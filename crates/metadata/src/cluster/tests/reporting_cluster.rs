@@ -7,6 +7,7 @@ use crate::cluster::view::{
     MemoryPoolStatus, NodeSelfReportedHealth, NodeStatusReport, NodeView, Reachability,
     ReplicaStatus, check_removal,
 };
+use crate::cluster::zone_tolerance::VoterChange;
 use std::sync::Arc;
 
 pub const MIB: u64 = 1 << 20;
@@ -33,6 +34,8 @@ pub struct ReportingCluster {
     pub is_loading_state: bool,
     pub failures: BTreeMap<NodeId, Failure>,
     pub damaged: BTreeSet<ReplicaId>,
+    /// The learners that have caught up, but whose promotion waits for a joint change.
+    pub waiting: BTreeMap<GroupId, Vec<ReplicaId>>,
 }
 
 impl ReportingCluster {
@@ -121,10 +124,12 @@ impl ReportingCluster {
         let mut replicas = BTreeMap::<NodeId, BTreeMap<_, _>>::new();
         let mut damaged = BTreeMap::<NodeId, BTreeSet<_>>::new();
         for (group, .., placement) in self.catalogue.partitions() {
-            for id in placement.voters() {
+            let waiting = self.waiting.get(&group).cloned().unwrap_or_default();
+            for id in placement.voters().chain(waiting.iter().copied()) {
                 let status = ReplicaStatus {
                     bytes: Some(self.size(group)),
                     state_bytes: (!self.is_loading_state).then_some(self.state_bytes),
+                    caught_up_learners: waiting.clone(),
                     ..Default::default()
                 };
                 replicas.entry(id.node()).or_default().insert(group, status);
@@ -203,10 +208,13 @@ impl ReportingCluster {
         let placement = self.catalogue.placement(group).unwrap();
         let stores = |id: &&ReplicaId| !self.failures.contains_key(&id.node());
         let runs = |id: &&ReplicaId| stores(id) || self.failures[&id.node()] == Failure::Full;
-        let before: Vec<_> = placement.voters().collect();
         match *step {
-            Command::DropReplica { replica, .. } if before.contains(&replica) => {
-                let after: Vec<_> = before.iter().copied().filter(|id| *id != replica).collect();
+            Command::DropReplica { replica, .. } if placement.voters().any(|id| id == replica) => {
+                let waiting = self.waiting.get(&group).into_iter().flatten().filter(stores);
+                let before: BTreeSet<_> = placement.voters().chain(waiting.copied()).collect();
+                let before = Vec::from_iter(before);
+                let mut after = placement.wanted();
+                after.retain(|id| *id != replica && before.contains(id));
                 let is_writable =
                     |all: &[ReplicaId]| 2 * all.iter().filter(stores).count() > all.len();
                 assert!(2 * after.iter().filter(runs).count() > after.len(), "{step:?}: majority");
@@ -232,6 +240,7 @@ impl ReportingCluster {
         let snapshot = self.inputs().snapshot;
         let voters = controller_group(&self.catalogue);
         let mut groups = Vec::new();
+        let waited = self.waiting.clone();
         if voters != self.catalogue.controller.voters {
             groups.push(GroupReport { group: 0, term: Term(1), voters, learners: Vec::new() });
         }
@@ -243,14 +252,10 @@ impl ReportingCluster {
             {
                 continue;
             }
-            let votes = |replica: &&Replica| match replica.state {
-                ReplicaState::Joining => !self.failures.contains_key(&replica.id.node()),
-                ReplicaState::Member => true,
-                ReplicaState::Leaving => {
-                    check_removal(&snapshot.replicas(group, placement), &[replica.id]).is_err()
-                }
-            };
-            let voters: Vec<_> = placement.replicas.iter().filter(votes).map(|it| it.id).collect();
+            let voters = self.next_voters(&snapshot, group, placement);
+            let mut waiting = placement.wanted();
+            waiting.retain(|id| !voters.contains(id) && !self.failures.contains_key(&id.node()));
+            self.waiting.insert(group, waiting);
             if !placement.voters().eq(voters.iter().copied()) {
                 groups.push(GroupReport {
                     group: group.raw(),
@@ -260,11 +265,45 @@ impl ReportingCluster {
                 });
             }
         }
-        let has_changed = !groups.is_empty();
+        self.waiting.retain(|_, learners| !learners.is_empty());
+        let has_changed = !groups.is_empty() || self.waiting != waited;
         let reports = Command::GroupsAre { groups };
         self.catalogue.apply(&reports).unwrap();
         self.options.overrides.follow_command(&self.catalogue, &reports);
         has_changed
+    }
+
+    /// Returns the voters after the largest change that the partition's leader may make.
+    fn next_voters(
+        &self,
+        snapshot: &view::ClusterSnapshot,
+        group: GroupId,
+        placement: &Placement,
+    ) -> Vec<ReplicaId> {
+        let before: BTreeSet<_> = placement.voters().collect();
+        let wanted = placement.wanted();
+        let mut steps: Vec<_> = before.iter().copied().filter(|id| !wanted.contains(id)).collect();
+        let mut promotions = wanted.clone();
+        promotions.retain(|id| !before.contains(id) && !self.failures.contains_key(&id.node()));
+        steps.extend(&promotions);
+        // Each step promotes a learner, or removes a voter.
+        let changes = [&steps[..], &promotions[..]].into_iter().chain(steps.chunks(1));
+        for change in changes.filter(|change| !change.is_empty()) {
+            let after = &before ^ &change.iter().copied().collect::<BTreeSet<_>>();
+            let mut replicas = snapshot.replicas(group, placement);
+            for replica in replicas.iter_mut().filter(|it| after.contains(&it.id)) {
+                replica.is_voter = true;
+                replica.is_complete = true;
+            }
+            let removed: Vec<_> = before.difference(&after).copied().collect();
+            let change = VoterChange { group, before: &before, after: &after, wanted: &wanted };
+            if check_removal(&replicas, &removed).is_ok()
+                && !change.must_wait(&self.catalogue, &self.options.overrides)
+            {
+                return replicas.iter().map(|it| it.id).filter(|id| after.contains(id)).collect();
+            }
+        }
+        placement.voters().collect()
     }
 
     /// Repairs and balances until nothing moves, and returns the planner's steps.

@@ -18,7 +18,7 @@ pub use progress::CopyProgress;
 pub use removal::{RemovalRisk, ReplicaCondition, check_removal};
 pub use status::{MemoryPoolStatus, NodeStatusReport, ReplicaStatus};
 
-use super::catalogue::{Catalogue, Node, Placement, ReplicaState, SLOW_DISK_LABEL};
+use super::catalogue::{Catalogue, Node, NodeState, Placement, ReplicaState, SLOW_DISK_LABEL};
 use super::damage::{self, DAMAGED_LABEL};
 use super::overrides::PlacementOverrides;
 use super::placement::majority;
@@ -162,7 +162,16 @@ impl ClusterSnapshot {
     pub fn has_same_conditions(&self, other: &Self) -> bool {
         let summary = |(id, view): (NodeId, &NodeView)| {
             let is_measured = view.capacity_bytes().is_some();
-            (id, view.has_reported(), is_measured, NodeView { status: None, ..view.clone() })
+            let replicas = view.status.iter().flat_map(|status| status.replicas.values());
+            let learners: Vec<_> =
+                replicas.flat_map(|it| &it.caught_up_learners).copied().collect();
+            (
+                id,
+                view.has_reported(),
+                is_measured,
+                learners,
+                NodeView { status: None, ..view.clone() },
+            )
         };
         self.overrides == other.overrides
             && self.members().map(summary).eq(other.members().map(summary))
@@ -194,6 +203,35 @@ impl ClusterSnapshot {
             ReplicaCondition { is_voter, is_complete, ..self.voter(group, replica.id) }
         });
         replicas.collect()
+    }
+
+    /// Returns whether a learner works, and has finished its copy according to the newest leader.
+    pub(super) fn is_promotable(
+        &self,
+        group: GroupId,
+        placement: &Placement,
+        id: ReplicaId,
+    ) -> bool {
+        let statuses = self.statuses(group, placement);
+        let newest = statuses.max_by_key(|it| (it.term, it.caught_up_learners.len()));
+        newest.is_some_and(|status| status.caught_up_learners.contains(&id))
+            && self.node(id.node()).can_host(group)
+    }
+
+    /// Counts the leaving replicas on active nodes that are in sync, and vote until a joining replica takes over.
+    pub fn count_awaiting_replacement(
+        &self,
+        catalogue: &Catalogue,
+        group: GroupId,
+        placement: &Placement,
+    ) -> usize {
+        let replicas = placement.replicas.iter().zip(self.replicas(group, placement));
+        let leaving = replicas.filter(|(it, condition)| {
+            it.state == ReplicaState::Leaving
+                && condition.is_in_sync()
+                && catalogue.node_state(it.id.node()) == NodeState::Active
+        });
+        leaving.count().min(placement.nodes_in(ReplicaState::Joining).count())
     }
 
     /// Returns the nodes whose replicas are in sync with `leader`. Unlike [`Self::replicas`], this takes the leader's

@@ -3,7 +3,7 @@
 
 use crate::cluster::QUEUE_SERVICE;
 use duramen_model::memory::MemoryPool;
-use duramen_model::{GroupId, NodeId, Term};
+use duramen_model::{GroupId, NodeId, ReplicaId, Term};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -59,4 +59,6 @@ pub struct ReplicaStatus {
     pub is_leaderless: bool,
     /// The nodes whose voters have lacked an entry for too long. Only a leader lists any.
     pub lagging: Vec<NodeId>,
+    /// The learners that have finished their copies. Only a leader lists any.
+    pub caught_up_learners: Vec<ReplicaId>,
 }
