@@ -30,6 +30,7 @@ mod shortened;
 mod sick_nodes;
 mod small_segments;
 mod unequal_settings;
+mod zones;
 
 use duramen::api::partition::PartitionApi;
 use duramen::model::{Offset, Record, Timestamp};

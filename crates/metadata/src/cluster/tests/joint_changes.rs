@@ -195,3 +195,23 @@ fn a_fourth_voter_waits_but_not_for_an_older_planner_or_after_a_loss() {
     cluster.apply(&Command::Remove { node: NodeId(2) });
     assert!(!waits(&cluster, GroupId::LOG));
 }
+
+#[test]
+fn a_dropped_replica_counts_for_health_only_while_it_works_and_awaits_its_replacement() {
+    let count = |cluster: &ReportingCluster| {
+        let catalogue = &cluster.catalogue;
+        let placement = catalogue.placement(GroupId::LOG).unwrap();
+        cluster.inputs().snapshot.count_awaiting_replacement(catalogue, GroupId::LOG, placement)
+    };
+    let mut cluster = about_to_replace();
+    assert_eq!(count(&cluster), 1);
+    cluster.failures.insert(NodeId(1), Failure::Down);
+    assert_eq!(count(&cluster), 0);
+    cluster.failures.clear();
+    cluster.apply(&Command::Leave { node: NodeId(1) });
+    assert_eq!(count(&cluster), 0);
+
+    let mut cluster = ReportingCluster::of("abc", DISK);
+    cluster.apply(&Command::DropReplica { group: GroupId::LOG.raw(), replica: ReplicaId::FIRST });
+    assert_eq!(count(&cluster), 0, "no replica is joining");
+}
