@@ -16,6 +16,8 @@ from nodes import wait
 from .site import Client
 
 KAFKA_SECONDS_MAX = 60
+# Nodes up to 0.4.0 fail an enqueue that meets a leadership transfer. No later node sends this text.
+OLD_TRANSFER_ERROR = "the shard's leader has changed, and the messages may have been stored anyway"
 ROOT = Path(__file__).parents[4]
 JARS, PROGRAM = ROOT / "target/tools/kafka-clients/java", ROOT / "tests/external/kafka-clients/java/Program.java"
 
@@ -143,9 +145,17 @@ class Jobs(Load):
         self.seen: set[int] = set()
 
     def step(self) -> None:
-        self.app.run("queue", "enqueue", "mail/now", str(self.done))
-        self.app.run("queue", "enqueue", "mail/kept", str(self.done))
+        for queue in ("mail/now", "mail/kept"):
+            wait(f"{queue} has accepted the job", 60, partial(self.try_enqueue, queue))
         self.seen |= self.take(self.app, "mail/now")
+
+    def try_enqueue(self, queue: str) -> bool:
+        done = self.app.attempt("queue", "enqueue", queue, str(self.done))
+        if OLD_TRANSFER_ERROR in done.stderr:
+            print(f"  a released node has failed job {self.done} of {queue} during a transfer")
+            return False
+        assert done.returncode == 0, done
+        return True
 
     def take(self, worker: Client, queue: str) -> set[int]:
         taken = worker.attempt("queue", "dequeue", queue, "--limit=100", "--ack", "--lease=5s", "--json")
