@@ -12,9 +12,10 @@ use duramen_model::Disposition;
 use duramen_observe::{Answer, MailLoad, Receipt, Recorder, Stamp};
 use duramen_supervision::{ActorEnv, Backoff, ChildSpec, Restart};
 use std::fmt;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -80,13 +81,27 @@ impl TaskActor {
     pub fn new(env: ActorEnv<Self>, serve: TaskFutureFactory) -> Self {
         Self { env, serve, drain: watch::channel(false).0, finished: false }
     }
+
+    /// Stops polling `work` once the actor has a successor. When a hung thread resumes, it finishes the poll of the
+    /// actor that it was running, whose future could then overwrite what the successor has published.
+    fn until_replaced(&self, mut work: ServeFuture) -> ServeFuture {
+        let actor = self.env.me().clone();
+        let generation = self.env.generation();
+        Box::pin(poll_fn(move |context| {
+            if actor.generation() > generation {
+                Poll::Pending
+            } else {
+                work.as_mut().poll(context)
+            }
+        }))
+    }
 }
 
 impl Actor for TaskActor {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Self::Context) {
-        let serving = (self.serve.serve)(self.drain.subscribe());
+        let serving = self.until_replaced((self.serve.serve)(self.drain.subscribe()));
         let serving = with_recorder(Arc::clone(self.env.recorder()), serving).into_actor(self);
         context.spawn(serving.map(|outcome, actor, context: &mut Context<Self>| {
             actor.finished = true;
