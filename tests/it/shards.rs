@@ -345,22 +345,47 @@ fn an_append_on_a_hung_shard_has_an_unknown_outcome_and_later_ones_are_rejected(
     });
 }
 
+/// Starts a node that serves the queue `mail`, and replaces a hung thread after two seconds.
+fn start_with_queue(shards: u32) -> TestNode {
+    let node = start(|settings| {
+        settings.node.shards = Some(shards);
+        settings.supervision.hang_after = Duration::from_secs(2);
+        settings.supervision.restarts_max = 100;
+    });
+    node.until_settled();
+    assert!(post(&node, "/ns", r#"{"name": "mail"}"#) < 300);
+    node.until("the queue serves", |node| enqueue(node) == 201);
+    node
+}
+
+fn enqueue(node: &TestNode) -> u16 {
+    post(node, "/message/enqueue", r#"{"namespace": "mail", "topic": "jobs", "payload": "x"}"#)
+}
+
 #[test]
 fn a_request_to_a_service_on_a_hung_shard_fails_before_the_thread_is_replaced() {
     simulate(|| {
-        let node = start(|settings| {
-            settings.supervision.hang_after = Duration::from_secs(2);
-            settings.supervision.restarts_max = 100;
-        });
-        node.until_settled();
-        assert!(post(&node, "/ns", r#"{"name": "mail"}"#) < 300);
-        let job = r#"{"namespace": "mail", "topic": "jobs", "payload": "x"}"#;
-        let enqueue = || post(&node, "/message/enqueue", job);
-        node.until("the queue serves", |_| enqueue() == 201);
-
+        let node = start_with_queue(3);
         node.on_message("node/services/mail-0", "Enqueue", 1, MessageFault::Delay(FOR_EVER));
-        assert!(enqueue() >= 500);
+        assert!(enqueue(&node) >= 500);
         assert!(node.last_exit("node/services/mail-0").is_none());
-        node.until("the queue serves again", |_| enqueue() == 201);
+        node.until("the queue serves again", |node| enqueue(node) == 201);
+    });
+}
+
+#[test]
+fn a_service_keeps_serving_when_its_replaced_thread_resumes() {
+    const HOST: &str = "node/services/mail-0";
+    const HANG: Duration = Duration::from_secs(8);
+    simulate(|| {
+        // With one thread, the service's task restarts too, which prompts each host to register itself again.
+        let node = start_with_queue(1);
+        let generation = node.generation(HOST);
+        node.inject(HOST, Fault::Hang(HANG));
+        node.await_life_after(HOST, generation);
+        node.until("the new host serves", |node| enqueue(node) == 201);
+
+        sleep(HANG); // simulated time
+        assert_eq!(enqueue(&node), 201);
     });
 }
