@@ -47,7 +47,6 @@ check_costs() { # [ROW…]
   if [[ " ${*:-cores} " == *" cores "* ]]; then
     build_baseline
   fi
-  need_program strace
   build_load
   unset_duramen_variables
   PYTHONPATH=$PYTHONPATH:$trials python3 -m costs "$duramen" "$load" "$baseline" "$@"

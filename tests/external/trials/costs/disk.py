@@ -1,6 +1,8 @@
 """The syncs that a produce waits for, and the bytes that a node writes for it."""
 
+import shlex
 import subprocess
+import tempfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
@@ -29,15 +31,18 @@ def process_field(node: Node, file: str, name: str) -> int:
 
 
 @contextmanager
-def slow_syncs(node: Node) -> Iterator[None]:
-    calls = "fsync,fdatasync"
-    command = f"strace -f -qq -o /dev/null -e trace={calls} -e inject={calls}:delay_exit={SYNC_MS}ms"
-    with subprocess.Popen([*command.split(), "-p", str(node.process.pid)]) as strace:
-        try:
-            wait("strace attaches to the node", 10, lambda: process_field(node, "status", "TracerPid"))
-            yield
-        finally:
-            strace.terminate()
+def with_slow_syncs(duramen: str) -> Iterator[tuple[str, Path]]:
+    """Yields a wrapper of the program, and a file whose creation makes its syncs slow."""
+    with tempfile.TemporaryDirectory() as directory:
+        switch = Path(directory, "switch")
+        library = Path(directory, "slow_syncs.so")
+        source = Path(__file__).with_name("slow_syncs.c")
+        flags = ["-shared", "-fPIC", "-Wall", "-Wextra", "-Werror", f"-DSYNC_MS={SYNC_MS}", f'-DSWITCH_FILE="{switch}"']
+        wrapper = Path(directory, "duramen")
+        wrapper.write_text(f'#!/bin/sh\nLD_PRELOAD={shlex.quote(str(library))} exec {shlex.quote(duramen)} "$@"\n')
+        wrapper.chmod(0o755)
+        subprocess.run(["cc", *flags, "-o", library, source], check=True)
+        yield str(wrapper), switch
 
 
 def await_checkpoints(node: Node, partitions: int) -> None:
@@ -57,12 +62,16 @@ def await_checkpoints(node: Node, partitions: int) -> None:
 
 def longest_produce_syncs(programs: Programs, producers: int, partitions: int, pinned: bool = False) -> float:
     flags = f"-producers {producers} -partitions {partitions} -pinned={pinned} -duration {LOAD_SECONDS_MAX}s"
-    with direct_cluster(programs.duramen, 1) as cluster, Load(programs, cluster, flags) as load:
-        (node,) = cluster.nodes
-        with slow_syncs(node):
-            load.start()
-            await_checkpoints(node, partitions)
-            results = load.stop()
+    with (
+        with_slow_syncs(programs.duramen) as (duramen, switch),
+        direct_cluster(duramen, 1) as cluster,
+        Load(programs, cluster, flags) as load,
+    ):
+        switch.touch()
+        load.start()
+        await_checkpoints(cluster.nodes[0], partitions)
+        results = load.stop()
+        switch.unlink()
     assert results["p50_ms"] >= SYNC_MS, f"produces did not wait for a delayed sync: {results}"
     return results["max_ms"] / SYNC_MS
 
