@@ -8,7 +8,7 @@ use duramen_model::{DetailedReason, Disposition, released_texts};
 use std::error::Error;
 use std::fmt;
 use std::time::Duration;
-use tonic::{Code, Status};
+use tonic::{Code, ConnectError, Status};
 use tonic_types::StatusExt;
 
 /// An error in a request from a client to a node.
@@ -143,18 +143,22 @@ impl fmt::Display for Refusal {
 
 impl ClientError {
     /// Converts the gRPC status of a failed call to a `ClientError`. The status was either sent by the node, or created
-    /// locally by the transport when the connection broke.
+    /// locally by the transport when the connection broke or could not be reopened.
     pub(crate) fn of(status: Status, address: &str) -> Self {
         if let Some(source) = status.source() {
             if let Some(turned_away) = TlsRejection::found_in(source) {
                 return Self::Lost { address: address.into(), source: Box::new(turned_away) };
             }
+            let causes = || std::iter::successors(Some(source), |cause| (*cause).source());
+            let address = address.into();
             // Keep only the root cause, because the wrapping errors add no information.
-            let mut innermost = source;
-            while let Some(below) = innermost.source() {
-                innermost = below;
-            }
-            return Self::Lost { address: address.into(), source: innermost.to_string().into() };
+            let source = causes().last().unwrap_or(source).to_string().into();
+            // The channel reconnects before it sends a request. If that fails, the request was not sent.
+            return if causes().any(|cause| cause.is::<ConnectError>()) {
+                Self::Unavailable { address, source }
+            } else {
+                Self::Lost { address, source }
+            };
         }
         let details = status.get_error_details();
         let retry_after = details.retry_info().and_then(|info| info.retry_delay);

@@ -400,7 +400,9 @@ impl ClusterChunks {
     ) -> Result<T, ClientError> {
         match &response {
             Ok(_) | Err(ClientError::Refused(_)) => self.cluster.record_accepted(address),
-            Err(ClientError::Lost { .. }) => self.cluster.drop_connection(address),
+            Err(ClientError::Unavailable { .. } | ClientError::Lost { .. }) => {
+                self.cluster.drop_connection(address);
+            }
             Err(_) => {}
         }
         response

@@ -204,7 +204,7 @@ impl CoordinatorLocator {
         }
         let hint = match &error {
             ClientError::Refused(refusal) => refusal.leader.clone(),
-            ClientError::Lost { address, .. } => {
+            ClientError::Unavailable { address, .. } | ClientError::Lost { address, .. } => {
                 self.cluster.drop_connection(address);
                 None
             }

@@ -325,7 +325,9 @@ impl TopicKeys {
             ClientError::Refused(Refusal { leader: Some(leader), .. }) => {
                 return self.cluster.record_leader(target, leader);
             }
-            ClientError::Lost { address, .. } => self.cluster.drop_connection(address),
+            ClientError::Unavailable { address, .. } | ClientError::Lost { address, .. } => {
+                self.cluster.drop_connection(address);
+            }
             _ => {}
         }
         self.cluster.forget_leader(target);

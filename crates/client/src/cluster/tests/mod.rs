@@ -7,7 +7,7 @@ mod world;
 
 use super::*;
 use crate::wire::pb::duramen::v1 as pb;
-use duramen_model::{ManualClock, Timestamp};
+use duramen_model::{ManualClock, Timestamp, with_causes};
 use world::ScriptedCluster;
 
 fn log() -> Target {
@@ -45,14 +45,31 @@ async fn a_node_that_cannot_be_reached_is_soon_left_alone_and_tried_again_later(
     world.stop(1);
     let mut errors = Vec::new();
     for _ in 0..7 {
-        errors
-            .push(duramen_model::with_causes(&cluster.node(&world.address(1)).await.unwrap_err()));
+        errors.push(with_causes(&cluster.node(&world.address(1)).await.unwrap_err()));
     }
     assert!(!errors[4].contains("breaker") && errors[5].contains("breaker"), "{errors:?}");
     assert!(cluster.any().await.is_ok(), "the other one is not left alone");
     world.restart(1);
     clock.advance(open_for);
     cluster.node(&world.address(1)).await.expect("it is tried again");
+}
+
+#[tokio::test]
+async fn a_change_that_was_never_sent_goes_to_another_node() {
+    let world = ScriptedCluster::start(2);
+    let cluster = world.client(&[1]).await;
+    let create = async |client: &Client| {
+        // The node stops after the client has checked that it responds.
+        if client.address() == world.address(1) {
+            world.stop(1);
+            while !with_causes(&client.is_ready().await.unwrap_err()).contains("refused") {}
+        }
+        let request = pb::CreateTopicRequest { name: "orders".into(), ..Default::default() };
+        client.admin().create_topic(request).await
+    };
+    let created = cluster.change_at_any(Duration::from_secs(60), create).await;
+    assert_eq!(created.unwrap().name, "orders");
+    assert!(cluster.nodes()[&world.address(1)].client.is_none(), "the dead channel is dropped");
 }
 
 #[tokio::test]
