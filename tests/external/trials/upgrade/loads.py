@@ -16,8 +16,13 @@ from nodes import wait
 from .site import Client
 
 KAFKA_SECONDS_MAX = 60
-# Nodes of 0.4.0 fail an enqueue that meets a leadership transfer. No other version sends this text.
-OLD_TRANSFER_ERROR = "the shard's leader has changed, and the messages may have been stored anyway"
+# Bugs of released versions that fail an enqueue during a restart. The version under test prints neither text.
+RELEASED_ENQUEUE_ERRORS = (
+    # A node of 0.4.0 meets a leadership transfer.
+    "the shard's leader has changed, and the messages may have been stored anyway",
+    # The released command cannot reconnect to a node that has just stopped, and does not try another one.
+    "was lost\ncause: Connection refused",
+)
 ROOT = Path(__file__).parents[4]
 JARS, PROGRAM = ROOT / "target/tools/kafka-clients/java", ROOT / "tests/external/kafka-clients/java/Program.java"
 
@@ -151,8 +156,8 @@ class Jobs(Load):
 
     def try_enqueue(self, queue: str) -> bool:
         done = self.app.attempt("queue", "enqueue", queue, str(self.done))
-        if OLD_TRANSFER_ERROR in done.stderr:
-            print(f"  a released node has failed job {self.done} of {queue} during a transfer")
+        if any(error in done.stderr for error in RELEASED_ENQUEUE_ERRORS):
+            print(f"  a released version has failed job {self.done} of {queue}: {done.stderr.splitlines()[0]}")
             return False
         assert done.returncode == 0, done
         return True
