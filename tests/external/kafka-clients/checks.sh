@@ -35,7 +35,7 @@ check_clients() { # [TRIAL…] [CLIENT…] [1|3]
 
 # Speed beside Apache Kafka, with and without its sync. Run it on a quiet machine; a round takes about fifteen minutes.
 check_compare() { # [ROUNDS [WORD…]]
-  copy_jars "$here/java" "$installed/java"
+  copy_jars "$here/java" "$installed/java" >&2
   (cd "$here/go" && gofmt -d load && go vet ./load && go build -o "$installed/go/" ./load)
   cd target
   python3 "$here/compare.py" "$duramen" "$installed/go/load" "$installed/java" "$@"

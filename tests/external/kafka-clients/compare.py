@@ -3,6 +3,7 @@
 usage: compare.py DURAMEN LOAD JARS [ROUNDS [WORD…]]    WORDs choose loads and brokers by a part of their names.
 With OLD_DURAMEN in the environment, that program is a broker too. With TIMELINE, loads print their longest times.
 The load "stalls" and the broker "kafka-three" take long, so they run only if a WORD is their full name.
+Prints each run to standard error, and the medians to standard output.
 """
 
 import json
@@ -12,10 +13,12 @@ import statistics
 import subprocess
 import sys
 import tempfile
+import time
 import urllib.request
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from dataclasses import dataclass
 from pathlib import Path
 
 from nodes import Cluster, free_port, wait
@@ -45,15 +48,12 @@ WARM_UP = (
     "-shape bulk -partitions 4",
     "-shape transactions -producers 4 -partitions 4",
 )
-# Three Kafka brokers repeat a load until the last runs are no faster than those before them.
-WARM_WINDOW_RUNS = 4
-WARM_GROWTH_MAX = 1.05
-WARM_RUNS_MAX = 60
+# Kafka is warm when its compilers use no more than this share of one core during those loads.
+WARM_COMPILER_SHARE_MAX = 0.05
+WARM_ROUNDS_MAX = 100
 OLD = os.environ.get("OLD_DURAMEN")
 OLD_BROKERS = ("old-one", "old-three") if OLD else ()
 BROKERS = ("one-node", "three-nodes", "kafka-default", "kafka-synced", "kafka-three", *OLD_BROKERS)
-# The load's flags for a broker, and what counts the messages between its nodes.
-Started = tuple[str, Callable[[], float]]
 SETTINGS = """
 process.roles=broker,controller
 node.id={node}
@@ -69,6 +69,19 @@ transaction.state.log.min.isr={majority}
 """
 
 
+@dataclass
+class Started:
+    """A running cluster of either system."""
+
+    addresses: str
+    pids: list[int]
+    count_messages: Callable[[], float]
+    """Counts the messages that its nodes have sent each other."""
+
+    def load_flags(self) -> list[str]:
+        return ["-brokers", self.addresses, "-pids", ",".join(map(str, self.pids))]
+
+
 @contextmanager
 def nodes(duramen: str, directory: Path, count: int) -> Iterator[Started]:
     def messages() -> float:
@@ -77,8 +90,7 @@ def nodes(duramen: str, directory: Path, count: int) -> Iterator[Started]:
         return sum(float(line.split()[-1]) for line in lines if line.startswith("duramen_peer_messages_total"))
 
     with Cluster(duramen, directory, count) as cluster:
-        pids = ",".join(str(node.process.pid) for node in cluster.nodes)
-        yield f"-brokers {cluster.addresses('kafka')} -pids {pids}", messages
+        yield Started(cluster.addresses("kafka"), [node.process.pid for node in cluster.nodes], messages)
 
 
 @contextmanager
@@ -113,9 +125,9 @@ def kafka(jars: str, directory: Path, count: int, syncs: bool) -> Iterator[Start
             settings = directory / f"kafka-{node}.properties"
             text = SETTINGS.format(node=node, port=ports[node], controller=controllers[node], **common)
             settings.write_text(text + ("log.flush.interval.messages=1\n" if syncs else ""))
-            pids.append(str(brokers.enter_context(kafka_broker(jars, settings))))
+            pids.append(brokers.enter_context(kafka_broker(jars, settings)))
         wait("Kafka", 60 * count, lambda: all(map(listens, ports)))
-        yield f"-brokers 127.0.0.1:{ports[0]} -pids {','.join(pids)}", lambda: 0
+        yield Started(f"127.0.0.1:{ports[0]}", pids, lambda: 0)
 
 
 def start(broker: str, duramen: str, jars: str, directory: Path) -> AbstractContextManager[Started]:
@@ -127,24 +139,43 @@ def start(broker: str, duramen: str, jars: str, directory: Path) -> AbstractCont
 
 def measure(load: str, started: Started, flags: str) -> dict[str, float]:
     os.sync()  # or this load would pay for what the one before has left in the page cache
-    where, messages = started
-    command = [load, *where.split(), *flags.split(), *(["-timeline"] if "TIMELINE" in os.environ else [])]
-    before = messages()
+    command = [load, *started.load_flags(), *flags.split(), *(["-timeline"] if "TIMELINE" in os.environ else [])]
+    before = started.count_messages()
     figures: dict[str, float] = json.loads(subprocess.check_output(command))
-    records, sent = figures.pop("records"), messages() - before
+    records, sent = figures.pop("records"), started.count_messages() - before
     return figures | ({"messages": sent / records} if sent else {})
 
 
-def warm_up(load: str, started: Started, name: str) -> None:
-    """Repeats a load until its rate is steady. Java's compilers in three brokers take long on few cores."""
-    rates: list[float] = []
-    while len(rates) < WARM_RUNS_MAX:
-        rates.append(measure(load, started, LOADS[name])["rate"])
-        earlier = rates[-2 * WARM_WINDOW_RUNS : -WARM_WINDOW_RUNS]
-        if len(earlier) == WARM_WINDOW_RUNS and sum(rates[-WARM_WINDOW_RUNS:]) <= WARM_GROWTH_MAX * sum(earlier):
-            print(f"warm-up of {name}:", *map(round, rates), file=sys.stderr)
+def compiler_seconds(pids: list[int]) -> float:
+    """The CPU time that the just-in-time compilers of these Java processes have used."""
+    ticks = 0
+    for stat in (stat for pid in pids for stat in Path(f"/proc/{pid}/task").glob("*/stat")):
+        with suppress(FileNotFoundError, ProcessLookupError):  # the thread has ended
+            name, _, rest = stat.read_text().rpartition(")")
+            if "CompilerThre" in name:
+                user, system = rest.split()[11:13]
+                ticks += int(user) + int(system)
+    if not ticks:
+        sys.exit("this Java has no compiler threads under HotSpot's names, so use OpenJDK")
+    return ticks / os.sysconf("SC_CLK_TCK")
+
+
+def warm_up(load: str, started: Started) -> None:
+    """Repeats the warm-up loads until Java's compilers are nearly idle, which takes minutes on few cores."""
+    shares: list[float] = []
+    for _ in range(WARM_ROUNDS_MAX):
+        before, began = compiler_seconds(started.pids), time.monotonic()
+        for flags in WARM_UP:
+            measure(load, started, flags)
+        shares.append((compiler_seconds(started.pids) - before) / (time.monotonic() - began))
+        if shares[-1] <= WARM_COMPILER_SHARE_MAX:
+            print("the compilers' share of a core:", *(f"{share:.0%}" for share in shares), file=sys.stderr)
             return
-    sys.exit(f"Kafka still speeds up after {WARM_RUNS_MAX} runs of {name!r}, so use a machine with more cores")
+    sys.exit(f"Java still compiles after {WARM_ROUNDS_MAX} rounds of warm-up, so use a machine with more cores")
+
+
+def format_medians(runs: list[dict[str, float]]) -> str:
+    return "  ".join(f"{figure} {statistics.median(run[figure] for run in runs):,.2f}" for figure in runs[0])
 
 
 def main(duramen: str, load: str, jars: str, rounds: str = "3", *words: str) -> None:
@@ -161,16 +192,15 @@ def main(duramen: str, load: str, jars: str, rounds: str = "3", *words: str) -> 
                 tempfile.TemporaryDirectory(dir=".") as directory,
                 start(broker, duramen, jars, Path(directory).resolve()) as started,
             ):
-                for flags in WARM_UP if broker.startswith("kafka") else ():
-                    measure(load, started, flags)
+                if broker.startswith("kafka"):
+                    warm_up(load, started)
                 for name in names:
-                    if broker == "kafka-three":
-                        warm_up(load, started, name)
-                    results[name][broker].append(measure(load, started, LOADS[name]))
+                    figures = measure(load, started, LOADS[name])
+                    print(f"{name:43}{broker:15}", format_medians([figures]), file=sys.stderr)
+                    results[name][broker].append(figures)
     for name, by_broker in results.items():
         for broker, runs in by_broker.items():
-            medians = (f"{figure} {statistics.median(run[figure] for run in runs):,.2f}" for figure in runs[0])
-            print(f"{name:43}{broker:15}", "  ".join(medians))
+            print(f"{name:43}{broker:15}", format_medians(runs))
 
 
 if __name__ == "__main__":

@@ -39,8 +39,8 @@ def data_directory() -> Iterator[Path]:
 def measure(duramen: str, load: str, name: str, cluster: str) -> dict[str, float]:
     """Runs one load on new nodes."""
     flags = LOADS[name].replace(STEADY, f"{STEADY} -duration {STEADY_DURATION}")
-    with data_directory() as directory, nodes(duramen, directory, CLUSTERS[cluster]) as (where, _):
-        figures: dict[str, float] = json.loads(subprocess.check_output([load, *where.split(), *flags.split()]))
+    with data_directory() as directory, nodes(duramen, directory, CLUSTERS[cluster]) as started:
+        figures: dict[str, float] = json.loads(subprocess.check_output([load, *started.load_flags(), *flags.split()]))
     return figures
 
 
