@@ -400,10 +400,7 @@ impl ClusterChunks {
     ) -> Result<T, ClientError> {
         match &response {
             Ok(_) | Err(ClientError::Refused(_)) => self.cluster.record_accepted(address),
-            Err(ClientError::Unavailable { .. } | ClientError::Lost { .. }) => {
-                self.cluster.drop_connection(address);
-            }
-            Err(_) => {}
+            Err(error) => self.cluster.drop_connection_after(error),
         }
         response
     }

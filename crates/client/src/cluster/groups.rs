@@ -202,12 +202,9 @@ impl CoordinatorLocator {
         if let Some(error) = self.cluster.fatal_error_after(&error, false) {
             return Err(error);
         }
+        self.cluster.drop_connection_after(&error);
         let hint = match &error {
             ClientError::Refused(refusal) => refusal.leader.clone(),
-            ClientError::Unavailable { address, .. } | ClientError::Lost { address, .. } => {
-                self.cluster.drop_connection(address);
-                None
-            }
             _ => None,
         };
         if error.class() != ErrorClass::Retryable || waited >= self.retry_timeout {

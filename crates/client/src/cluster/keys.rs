@@ -321,15 +321,10 @@ impl TopicKeys {
 
     /// Updates the cached partition leaders after an error. Returns whether the error names a new leader.
     fn update_routes_after(&self, error: &ClientError, target: &Target) -> bool {
-        match error {
-            ClientError::Refused(Refusal { leader: Some(leader), .. }) => {
-                return self.cluster.record_leader(target, leader);
-            }
-            ClientError::Unavailable { address, .. } | ClientError::Lost { address, .. } => {
-                self.cluster.drop_connection(address);
-            }
-            _ => {}
+        if let ClientError::Refused(Refusal { leader: Some(leader), .. }) = error {
+            return self.cluster.record_leader(target, leader);
         }
+        self.cluster.drop_connection_after(error);
         self.cluster.forget_leader(target);
         false
     }

@@ -569,6 +569,14 @@ impl ClusterClient {
         }
     }
 
+    /// Drops the connection that `error` shows to be broken. Other errors are ignored.
+    fn drop_connection_after(&self, error: &ClientError) {
+        if let ClientError::Unavailable { address, .. } | ClientError::Lost { address, .. } = error
+        {
+            self.drop_connection(address);
+        }
+    }
+
     /// Forgets the leader of a partition.
     fn forget_leader(&self, target: &Target) {
         self.routes().forget_leader(target);
