@@ -163,8 +163,10 @@ fn change_denied(error: ClientError) -> ControlError {
 }
 
 fn denied(error: ClientError) -> ControlError {
-    let ClientError::Refused(refusal) = &error else {
-        return ControlError::Unknown { message: with_causes(&error) };
+    let refusal = match &error {
+        ClientError::Refused(refusal) => refusal,
+        _ if error.is_definite() => return not_sent(error),
+        _ => return ControlError::Unknown { message: with_causes(&error) },
     };
     let message = refusal.message.clone();
     let rejected = |kind| ControlError::Rejected(Rejection { kind, message: message.clone() });
@@ -184,6 +186,14 @@ fn denied(error: ClientError) -> ControlError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_call_that_may_have_been_sent_has_an_unknown_outcome() {
+        let unsent = ClientError::Unavailable { address: "a:1".into(), source: "refused".into() };
+        assert!(matches!(denied(unsent), ControlError::Unavailable { .. }));
+        let lost = ClientError::Lost { address: "a:1".into(), source: "reset".into() };
+        assert!(matches!(denied(lost), ControlError::Unknown { .. }));
+    }
 
     #[test]
     fn calls_that_are_open_together_share_connections_which_end_with_them() {

@@ -146,13 +146,13 @@ impl ClientError {
     /// locally by the transport when the connection broke or could not be reopened.
     pub(crate) fn of(status: Status, address: &str) -> Self {
         if let Some(source) = status.source() {
-            if let Some(turned_away) = TlsRejection::found_in(source) {
-                return Self::Lost { address: address.into(), source: Box::new(turned_away) };
-            }
             let causes = || std::iter::successors(Some(source), |cause| (*cause).source());
             let address = address.into();
-            // Keep only the root cause, because the wrapping errors add no information.
-            let source = causes().last().unwrap_or(source).to_string().into();
+            let source = match TlsRejection::found_in(source) {
+                Some(rejection) => rejection.into(),
+                // Keep only the root cause, because the wrapping errors add no information.
+                None => causes().last().unwrap_or(source).to_string().into(),
+            };
             // The channel reconnects before it sends a request. If that fails, the request was not sent.
             return if causes().any(|cause| cause.is::<ConnectError>()) {
                 Self::Unavailable { address, source }

@@ -85,6 +85,7 @@ fn a_client_that_reloads_its_files_leaves_a_revoked_server() {
         until_ok_async("a new connection is refused", async || {
             let error = client.describe("log").await.unwrap_err();
             if duramen::model::with_causes(&error).contains("revoked") {
+                assert!(error.is_definite(), "the request was not sent: {error:?}");
                 return Ok(());
             }
             assert!(matches!(error, ClientError::Lost { .. }), "{error:?}");
