@@ -33,7 +33,7 @@ check_clients() { # [TRIAL…] [CLIENT…] [1|3]
   python "$here/matrix.py" "$duramen" "$installed" "$@"
 }
 
-# Speed beside Apache Kafka, with and without its sync. Run it on a quiet machine; a round takes about fifteen minutes.
+# Speed beside Apache Kafka, with and without its sync. Run it on a quiet machine; a round takes about twenty minutes.
 check_compare() { # [ROUNDS [WORD…]]
   copy_jars "$here/java" "$installed/java" >&2
   (cd "$here/go" && gofmt -d load && go vet ./load && go build -o "$installed/go/" ./load)
