@@ -97,6 +97,7 @@ def nodes(duramen: str, directory: Path, count: int) -> Iterator[Started]:
 def kafka_broker(jars: str, settings: Path) -> Iterator[int]:
     """Runs one broker, and yields its process id."""
     java = ["java", "-Xmx1g", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error", "-cp", f"{jars}/*"]
+    java.append("-XX:-UseDynamicNumberOfCompilerThreads")  # an ended thread's time is missing from compiler_seconds
     storage = ["kafka.tools.StorageTool", "format", "-t", "MkU3OEVBNTcwNTJENDM2Qg", "-c", str(settings)]
     subprocess.run([*java, *storage], check=True, capture_output=True)
     with settings.with_suffix(".log").open("w") as log:
