@@ -17,10 +17,11 @@ import time
 import urllib.request
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator
-from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from cpu_time import thread_seconds
 from nodes import Cluster, free_port, wait
 
 STEADY = "-shape steady -size 1024 -producers 4 -duration 30s"
@@ -149,16 +150,11 @@ def measure(load: str, started: Started, flags: str) -> dict[str, float]:
 
 def compiler_seconds(pids: list[int]) -> float:
     """The CPU time that the just-in-time compilers of these Java processes have used."""
-    ticks = 0
-    for stat in (stat for pid in pids for stat in Path(f"/proc/{pid}/task").glob("*/stat")):
-        with suppress(FileNotFoundError, ProcessLookupError):  # the thread has ended
-            name, _, rest = stat.read_text().rpartition(")")
-            if "CompilerThre" in name:
-                user, system = rest.split()[11:13]
-                ticks += int(user) + int(system)
-    if not ticks:
+    threads = [thread for pid in pids for thread in thread_seconds(pid).items()]
+    compilers = [seconds for name, seconds in threads if "CompilerThre" in name]
+    if not compilers:
         sys.exit("this Java has no compiler threads under HotSpot's names, so use OpenJDK")
-    return ticks / os.sysconf("SC_CLK_TCK")
+    return sum(compilers)
 
 
 def warm_up(load: str, started: Started) -> None:

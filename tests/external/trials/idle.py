@@ -15,15 +15,10 @@ from collections import Counter
 from pathlib import Path
 from typing import Any
 
+from cpu_time import process_seconds
 from nodes import Cluster, Node, wait
 
-CLOCK_HZ = os.sysconf("SC_CLK_TCK")
 TOPIC = "many"
-
-
-def cpu_seconds(node: Node) -> float:
-    fields = Path(f"/proc/{node.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
-    return (int(fields[11]) + int(fields[12])) / CLOCK_HZ
 
 
 def describe_process(node: Node) -> str:
@@ -36,10 +31,10 @@ def describe_process(node: Node) -> str:
 
 def measure(label: str, nodes: list[Node], settle_seconds: float, seconds: float) -> None:
     time.sleep(settle_seconds)
-    cpu_before = [cpu_seconds(node) for node in nodes]
+    cpu_before = [process_seconds(node.process.pid) for node in nodes]
     time.sleep(seconds)
     for node, before in zip(nodes, cpu_before, strict=True):
-        cpu_percent = 100 * (cpu_seconds(node) - before) / seconds
+        cpu_percent = 100 * (process_seconds(node.process.pid) - before) / seconds
         print(f"{label:6} {node.name}: cpu {cpu_percent:5.2f} %, {describe_process(node)}")
 
 

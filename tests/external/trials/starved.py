@@ -13,11 +13,11 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from confluent_kafka import Producer
+from cpu_time import process_seconds
 from nodes import Cluster, Node
 
 from cgroups import Cgroup
 from commands import run
-from idle import cpu_seconds
 
 TOPIC = "steady"
 PARTITIONS_PER_NODE = 20
@@ -71,9 +71,10 @@ def expect_recovery(cluster: Cluster, load: Load) -> None:
 
 
 def starve_nodes(cluster: Cluster, groups: list[Cgroup], load: Load, share: float, seconds: float) -> None:
-    cpu_before = sum(map(cpu_seconds, cluster.nodes))
+    pids = [node.process.pid for node in cluster.nodes]
+    cpu_before = sum(map(process_seconds, pids))
     load.send_for(CALIBRATION_SECONDS)
-    needed = (sum(map(cpu_seconds, cluster.nodes)) - cpu_before) / CALIBRATION_SECONDS / len(groups)
+    needed = (sum(map(process_seconds, pids)) - cpu_before) / CALIBRATION_SECONDS / len(groups)
     cpus = max(needed * share, CPUS_MIN)
     terms_before = sum_of_terms(cluster)
     for group in groups:

@@ -13,6 +13,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+from cpu_time import thread_seconds
 from nodes import Cluster, Node, wait
 
 from commands import ask, run
@@ -66,15 +67,8 @@ def produce(connection: socket.socket, partition: int, batch: bytes, end: float)
 
 def shard_seconds(node: Node) -> dict[str, float]:
     """The processor time of each shard's thread, as the kernel counts it."""
-    seconds = {}
-    for thread in Path(f"/proc/{node.process.pid}/task").iterdir():
-        try:
-            name, _, fields = (thread / "stat").read_text().partition("(")[2].rpartition(")")
-        except OSError:
-            continue
-        if name.startswith("duramen-shard"):
-            seconds[name] = sum(map(int, fields.split()[11:13])) / os.sysconf("SC_CLK_TCK")
-    return seconds
+    threads = thread_seconds(node.process.pid)
+    return {name: seconds for name, seconds in threads.items() if name.startswith("duramen-shard")}
 
 
 def shards_share_the_load(duramen: str, seconds: float, directory: Path) -> bool:
