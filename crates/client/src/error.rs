@@ -208,6 +208,14 @@ impl ClientError {
         }
     }
 
+    /// The node's address, if the connection to it broke or could not be made.
+    pub(crate) fn failed_connection(&self) -> Option<&str> {
+        match self {
+            Self::Unavailable { address, .. } | Self::Lost { address, .. } => Some(address),
+            _ => None,
+        }
+    }
+
     /// The status code, if the node refused the request.
     pub fn code(&self) -> Option<Code> {
         match self {

@@ -426,7 +426,7 @@ impl ClusterClient {
 
     /// Records a permanent TLS failure for the node that `error` names. Other errors are ignored.
     fn record_tls_rejection(&self, error: &ClientError) {
-        if let ClientError::Unavailable { address, .. } | ClientError::Lost { address, .. } = error
+        if let Some(address) = error.failed_connection()
             && let Some(tls_rejection) = error.turned_away()
             && let Some(node) = self.nodes().get_mut(address)
         {
@@ -571,8 +571,7 @@ impl ClusterClient {
 
     /// Drops the connection that `error` shows to be broken. Other errors are ignored.
     fn drop_connection_after(&self, error: &ClientError) {
-        if let ClientError::Unavailable { address, .. } | ClientError::Lost { address, .. } = error
-        {
+        if let Some(address) = error.failed_connection() {
             self.drop_connection(address);
         }
     }
