@@ -142,6 +142,11 @@ impl PartitionSender {
         Some(self.window.deadline()?.saturating_sub(self.cluster.now()))
     }
 
+    /// Returns whether the deadline of the oldest unacknowledged batch has passed.
+    fn is_expired(&self) -> bool {
+        self.time_remaining().is_some_and(|left| left.is_zero())
+    }
+
     /// Returns the result of `work`, or `None` if the deadline of the oldest batch passes first.
     async fn before_deadline<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let left = self.time_remaining().unwrap_or(self.options.deadline);
@@ -162,6 +167,11 @@ impl PartitionSender {
             Some(Ok(Err(error))) => return ProduceStreamEndReason::Broken(error),
             Some(Ok(Ok(opened))) => opened,
         };
+        if self.is_expired() {
+            // A timeout yields to work that is ready. Nobody would wait for the response to a batch that is sent now,
+            // so a definite failure would become an unknown outcome.
+            return ProduceStreamEndReason::Expired;
+        }
         let (sink, acks) = opened;
         self.drive_stream(sink.no_forward(no_forward), acks, client.address()).await
     }
@@ -230,7 +240,7 @@ impl PartitionSender {
                     None => self.is_closed = true,
                 },
                 () = sleep(wait_max) => {
-                    return if self.time_remaining().is_some_and(|left| left.is_zero()) {
+                    return if self.is_expired() {
                         ProduceStreamEndReason::Expired
                     } else {
                         ProduceStreamEndReason::Broken(unresponsive_node_error(address))
@@ -282,7 +292,7 @@ impl PartitionSender {
             return Duration::ZERO;
         }
         self.last_error = Some(duramen_model::with_causes(&error));
-        if self.time_remaining().is_some_and(|left| left.is_zero()) {
+        if self.is_expired() {
             // If every attempt fails immediately, no wait ever times out, so the deadline must be checked here too.
             return self.handle_stream_end(node_address, ProduceStreamEndReason::Expired);
         }

@@ -156,21 +156,35 @@ async fn where_order_is_to_have_no_gap_nothing_is_stored_behind_a_failure() {
 }
 
 #[tokio::test]
-async fn a_deadline_tells_whether_the_batch_may_be_stored() {
+async fn a_refused_batch_is_not_sent_after_its_deadline_and_fails_definitely() {
     let world = ScriptedCluster::start(2);
-    let cluster = world.client(&[1]).await;
-    // The deadline must be long enough for one round trip on a busy machine.
-    let options =
-        || ProducerOptions { deadline: Duration::from_secs(2), ..ProducerOptions::default() };
-    let outcomes = send(&world, &cluster, 1, options()).await;
+    let clock = Arc::new(ManualClock::at(Timestamp(0)));
+    let seeds = [world.address(1)];
+    let cluster =
+        ClusterClient::connect_with_clock(&seeds, ClusterOptions::default(), None, clock.clone());
+    let cluster = cluster.await.unwrap();
+    // Two attempts are refused. A third would succeed, but the deadline passes while its stream opens.
+    world.lock().election = Some((2, 1));
+    world.lock().stream_opening_time = Some((clock, Duration::from_secs(25 * 60)));
+    let options = ProducerOptions { deadline: Duration::from_secs(3600), ..Default::default() };
+    let outcomes = send(&world, &cluster, 1, options).await;
     let Err(error @ ClientError::Deadline { definite: true, .. }) = &outcomes[0] else {
         panic!("{outcomes:?}")
     };
-    assert!(duramen_model::with_causes(error).contains("nobody leads"), "why it took so long");
+    assert!(with_causes(error).contains("nobody leads"), "why it took so long");
+    assert_eq!(world.lock().produce_stream_nodes.len(), 3);
+    assert!(world.lock().stored.is_empty());
+}
 
+#[tokio::test]
+async fn a_batch_without_a_response_at_its_deadline_has_an_unknown_outcome() {
+    let world = ScriptedCluster::start(2);
     world.lead(1);
+    let cluster = world.client(&[1]).await;
     world.faults(&[StoreAndHang]);
-    let outcomes = send(&world, &cluster, 1, options()).await;
+    // The deadline must be long enough for one round trip on a busy machine.
+    let options = ProducerOptions { deadline: Duration::from_secs(2), ..Default::default() };
+    let outcomes = send(&world, &cluster, 1, options).await;
     assert!(
         matches!(outcomes[0], Err(ClientError::Deadline { definite: false, .. })),
         "{outcomes:?}"

@@ -49,6 +49,8 @@ pub struct ScriptedClusterState {
     pub duplicates: u32,
     /// The ids of the nodes to which the client has opened a produce stream.
     pub produce_stream_nodes: Vec<u32>,
+    /// A client's clock, and how far it advances while each produce stream opens.
+    pub stream_opening_time: Option<(Arc<ManualClock>, Duration)>,
     /// The number of batches that a node sends to a reader before the stream fails.
     pub cut_reads_after: Option<usize>,
     /// The number of upcoming reads that will be rejected with a retry delay.
@@ -289,6 +291,9 @@ impl Log for ScriptedClusterNode {
         request: Request<Streaming<pb::ProduceRequest>>,
     ) -> Result<Response<Self::ProduceStream>, Status> {
         self.world.lock().produce_stream_nodes.push(self.node);
+        if let Some((clock, time)) = &self.world.lock().stream_opening_time {
+            clock.advance(*time);
+        }
         let node = self.clone();
         let (responses, result) = tokio::sync::mpsc::channel(100);
         let mut requests = request.into_inner();
