@@ -3,7 +3,7 @@
 # usage: .ci/check fuzz [--list | TARGET [SECONDS]]    The default time for a target is FUZZ_SECONDS, or 60.
 source tests/external/lib.sh
 PATH=$PATH:$tools/bin
-type -P cargo-fuzz >/dev/null || cargo install cargo-fuzz --locked --version 0.13.2 --root "$tools"
+type -P cargo-fuzz >/dev/null || cargo install cargo-fuzz --debug --locked --version 0.13.2 --root "$tools"
 
 if [ "${1:-}" = --list ]; then
   cargo fuzz list
