@@ -1,12 +1,13 @@
 //! The connections to other nodes: a replicator for each other member in the catalogue.
 
 use crate::actors::groups::Groups;
+use crate::actors::log::SingleNodeCheck;
 use crate::actors::raft::{PeerFound, PeerLost};
 use crate::actors::replicator::{PeerEvents, Peers, PeersParts};
 use crate::tree::task::{TracedTaskStep, blocking};
 use duramen_api::addresses::{Addresses, NodeLocation};
 use duramen_model::NodeId;
-use duramen_ops::data_dir::write_atomically;
+use duramen_ops::data_dir::{read_cluster_and_replicas, write_atomically};
 use duramen_supervision::{
     ActorThread, Exhausted, Intensity, Order, Strategy, Supervisor, SupervisorSpec, TreeError,
 };
@@ -72,8 +73,25 @@ impl KnownMembers {
     /// # Errors
     /// The file cannot be written.
     pub fn save(&self, members: &Members) -> io::Result<()> {
-        let directory = self.0.parent().unwrap_or(Path::new("."));
-        write_atomically(directory, MEMBERS, &serde_json::to_vec_pretty(members)?)
+        write_atomically(self.data_dir(), MEMBERS, &serde_json::to_vec_pretty(members)?)
+    }
+
+    fn data_dir(&self) -> &Path {
+        self.0.parent().unwrap_or(Path::new("."))
+    }
+}
+
+/// A new member is saved before it gets its replicator, so the list shows it before it can be part of a Raft group.
+impl SingleNodeCheck for KnownMembers {
+    fn is_single_node(&self) -> bool {
+        match read_cluster_and_replicas(self.data_dir()) {
+            Ok((None, _)) => true,
+            // The list is written before `CLUSTER`. If it is gone or damaged, the members are not known.
+            Ok((Some(_), _)) => {
+                self.0.exists() && self.load().is_ok_and(|members| members.len() <= 1)
+            }
+            Err(_) => false,
+        }
     }
 }
 

@@ -12,6 +12,9 @@ pub const HARD_STATE_FILE: &str = "vote";
 pub const HARD_STATE_MAGIC: [u8; 4] = *b"DVOT";
 /// The version of the layout that [`HardState::encode`] writes.
 pub const HARD_STATE_VERSION: u32 = 2;
+/// The reason why a replica whose hard state file is gone counts as damaged.
+pub(crate) const HARD_STATE_LOST: &str =
+    "it is missing, and a replica without its vote must not vote";
 
 /// The maximum number of membership changes that are in the log but not applied yet. All but the last such change are
 /// known to be committed.

@@ -33,6 +33,7 @@ pub use effects::{
     RaftEntrySizeLookup, RaftEntryToAppend, RaftError, RaftStepEffects, ReadIndexResult,
     RecoveredRaftState, ReplicaProgress, Role,
 };
+pub(crate) use hard_state::HARD_STATE_LOST;
 pub use hard_state::{
     HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState, HardStateError, PendingChange,
 };

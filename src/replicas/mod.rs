@@ -67,6 +67,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use uploads::add_missing_vote;
 
 /// The timeout for a replica to close its log. After the timeout, the replica's removal is left to a later attempt.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -203,6 +204,7 @@ impl Partitions {
         let plan = plan_of(&first);
         let directory = plan.directory(&context.settings);
         files::reject_symlinks(&context.settings.data_dir, &directory)
+            .and_then(|()| add_missing_vote(&*context.disk, &directory, first.replica))
             .and_then(|()| {
                 ReplicaIdentityFile::new(first.group, first.replica)
                     .write(&*context.disk, &directory)

@@ -11,7 +11,7 @@ use crate::actors::groups::{Groups, LocalReplica, Wanted};
 use crate::actors::handle::PartitionHandle;
 use crate::actors::log::history::NodeHistoryState;
 use crate::actors::log::{
-    self as log_actor, IoPool, LogActor, LogPlan, RunRetention, SharedLogState,
+    self as log_actor, IoPool, LogActor, LogPlan, RunRetention, SharedLogState, SingleNodeCheck,
 };
 use crate::actors::plugins::Plugins;
 use crate::actors::raft as raft_actor;
@@ -91,9 +91,7 @@ pub(crate) struct SharedReplicaDeps {
     pub rollback: Arc<RollbackFlag>,
     pub leadership: Arc<Leadership>,
     pub peer_sender: Arc<dyn PeerPost>,
-    /// Whether the node knew no other member at startup. Only then may it adopt a log that has no vote file, such as
-    /// one that the library or a mirror wrote.
-    pub started_alone: bool,
+    pub single_node: Arc<dyn SingleNodeCheck>,
     pub plugins: Arc<Plugins>,
     /// The TLS configuration for connections to other nodes.
     pub tls: Option<ClientTls>,
@@ -279,7 +277,7 @@ impl RunningReplica {
             is_urgent: partition_plan.topic_partition.is_none(),
             shared: SharedLogState::new(Arc::clone(&context.history), partition_plan.journal_key())
                 .with_space(&context.space, partition_plan.priority())
-                .requiring_vote(!context.started_alone),
+                .requiring_vote_unless(&context.single_node),
         });
         plan.set_config(config);
         let members = Wanted::default();

@@ -174,6 +174,16 @@ pub(crate) fn write_vote(
     stable::write(disk, &path, HARD_STATE_MAGIC, HARD_STATE_VERSION, &vote.encode())
 }
 
+/// Gives a log that was written outside a Raft group, as by the library, the hard state of its only voter. Peers may
+/// join while that log is still being recovered, and it would then count as one that has lost its vote.
+pub(super) fn add_missing_vote(disk: &dyn Disk, directory: &Path, me: ReplicaId) -> io::Result<()> {
+    let names = files::names(disk, directory)?;
+    if names.is_empty() || names.iter().any(|name| name == HARD_STATE_FILE) {
+        return Ok(());
+    }
+    write_vote(disk, directory, me, Term(0), RaftIndex(0)).map_err(io::Error::other)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

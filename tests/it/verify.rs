@@ -61,6 +61,7 @@ fn data_that_a_node_would_refuse_is_reported_as_damaged() {
         ("rm $LOG/*.store", LOG, true),
         ("for store in $LOG/*2.store; do : >$store; done", LOG, true),
         ("printf XXXX | dd of=$LOG/vote bs=1 seek=16 conv=notrunc 2>/dev/null", LOG, true),
+        ("rm $LOG/vote members.json", LOG, false),
         ("rm $LOG/*", LOG, false),
         ("rm -r $LOG", LOG, false),
         ("cp partitions/log/0/replica $LOG", LOG, false),
@@ -86,6 +87,8 @@ fn the_data_of_a_killed_node_verifies() {
     // A replica that is recorded and not opened yet, and one that is half removed.
     let unopened = "find $LOG -type f ! -name replica -exec rm {} +";
     assert_whole(changed(directory.path(), unopened).path());
+    // A single node needs no vote.
+    assert_whole(changed(directory.path(), "rm $LOG/vote").path());
     let half_removed = "cp -R partitions/orders partitions/old; rm partitions/old/0/replica partitions/old/0/*1.store";
     let copy = changed(directory.path(), half_removed);
     assert!(fs::read_dir(copy.path().join("partitions/old/0")).unwrap().count() > 0);

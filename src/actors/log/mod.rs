@@ -32,6 +32,7 @@ pub use background::{Background, SlowFlush, Work};
 pub(crate) use config::LogConfig;
 pub use excess::OversizedReplicaReport;
 pub use jobs::RetentionDone;
+pub(crate) use plan::SingleNodeCheck;
 pub use plan::{LogPlan, SharedLogState};
 pub use pool::IoPool;
 pub(crate) use rounds::JournalHost;

@@ -14,6 +14,7 @@ use duramen_observe::metrics::LogMetrics;
 use duramen_observe::{Instruments, Recorder};
 use duramen_supervision::Fence;
 use slog::Logger;
+use std::fmt::Debug;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -48,6 +49,12 @@ pub struct LogPlan {
     pub shared: SharedLogState,
 }
 
+/// Tells a single node, whose replicas can do without their Raft votes, from a node that may have peers.
+pub(crate) trait SingleNodeCheck: Debug + Send + Sync {
+    /// Returns whether the node is known to have no peers now. Blocks on disk I/O.
+    fn is_single_node(&self) -> bool;
+}
+
 /// The state of a log that survives restarts of its log actor.
 #[derive(Debug, Default)]
 pub struct SharedLogState {
@@ -57,8 +64,8 @@ pub struct SharedLogState {
     pub(super) space: Option<Arc<SpaceAccount>>,
     /// Determines how much of the disk reserve the log's records may use.
     pub(super) priority: Priority,
-    /// Whether a log that has had entries counts as damaged without its vote file.
-    pub(super) requires_vote: bool,
+    /// Decides whether a log that has had entries may open without its vote file. With `None`, it always may.
+    pub(super) single_node: Option<Arc<dyn SingleNodeCheck>>,
     /// The flight recorder that keeps the log's recent jobs for debugging.
     recorder: OnceLock<Arc<Recorder>>,
     threads: Arc<AtomicUsize>,
@@ -84,8 +91,8 @@ impl SharedLogState {
         self
     }
 
-    pub(crate) fn requiring_vote(mut self, requires_vote: bool) -> Self {
-        self.requires_vote = requires_vote;
+    pub(crate) fn requiring_vote_unless(mut self, check: &Arc<dyn SingleNodeCheck>) -> Self {
+        self.single_node = Some(Arc::clone(check));
         self
     }
 }

@@ -6,7 +6,9 @@ use crate::actors::raft::RecoveredProducerState;
 use crate::log::batch::{BatchKind, producer_batches};
 use crate::log::producers;
 use crate::log::{LogError, LogView, Recovered, stable};
-use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState};
+use crate::raft::{
+    HARD_STATE_FILE, HARD_STATE_LOST, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState,
+};
 use duramen_model::{Disposition, RaftIndex, with_causes};
 use slog::warn;
 
@@ -73,14 +75,12 @@ pub(super) fn read_hard_state(
     last_index: RaftIndex,
 ) -> Result<Option<HardState>, LogWorkerFailure> {
     let path = plan.directory.join(HARD_STATE_FILE);
+    let may_have_peers = || plan.shared.single_node.as_ref().is_some_and(|it| !it.is_single_node());
     match stable::read(plan.disk.as_ref(), &path, HARD_STATE_MAGIC, HARD_STATE_VERSION) {
         // The file is durable before the first entry, so it was lost. The replica could vote twice in a term, and would
         // take the group's initial voters for its members.
-        Err(LogError::FileMissing { file })
-            if plan.shared.requires_vote && last_index > RaftIndex(0) =>
-        {
-            let reason = "it is missing, and a replica without its vote must not vote".into();
-            Err(LogError::FileDamaged { file, reason }.into())
+        Err(LogError::FileMissing { file }) if last_index > RaftIndex(0) && may_have_peers() => {
+            Err(LogError::FileDamaged { file, reason: HARD_STATE_LOST.into() }.into())
         }
         Err(LogError::FileMissing { .. }) => Ok(None),
         Err(error) => Err(error.into()),

@@ -4,7 +4,9 @@ use super::{cold, file_name, unreadable};
 use duramen::log::disk::RealDisk;
 use duramen::log::inspect::{self, StoreReport, Tail};
 use duramen::log::{LogError, producers};
-use duramen::node::offline::{CONTROLLER, PARTITIONS, check_vote, expected_logs};
+use duramen::node::offline::{
+    CONTROLLER, PARTITIONS, check_vote, check_vote_exists, expected_logs,
+};
 use duramen_commands::support::stdout;
 use duramen_commands::{Failure, FailureClass};
 use duramen_model::{RaftIndex, with_causes};
@@ -57,7 +59,7 @@ fn verify_all_logs(data_dir: &Path, as_json: bool) -> Result<(), Failure> {
     for (log, lack) in &logs {
         let found = match lack {
             Some(reason) => Err((FailureClass::Io, reason.clone())),
-            None => check(log).map_err(|error| classify_log_error(&error)),
+            None => check(data_dir, log).map_err(|error| classify_log_error(&error)),
         };
         let checked = match found {
             Ok((cold, reports)) => {
@@ -119,13 +121,19 @@ fn directories_in(directory: &Path) -> Result<Vec<PathBuf>, Failure> {
 }
 
 /// Checks all files of a log in a data directory.
-fn check(log: &Path) -> Result<(Vec<cold::ColdFileReport>, Vec<StoreReport>), LogError> {
+fn check(
+    data_dir: &Path,
+    log: &Path,
+) -> Result<(Vec<cold::ColdFileReport>, Vec<StoreReport>), LogError> {
     let reports = match inspect::verify(&RealDisk, log) {
         // The log has neither a segment nor a checkpoint. That is not damage: the node stopped before it first opened
         // this log.
         Err(LogError::FileMissing { .. }) => Vec::new(),
         verified => verified?,
     };
+    if reports.iter().any(|report| report.entries.is_some() || report.base.0 > 0) {
+        check_vote_exists(data_dir, log)?;
+    }
     check_small_files(log)?;
     Ok((cold::verify(log, reports.first().map(|first| first.base))?, reports))
 }

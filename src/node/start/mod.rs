@@ -269,9 +269,8 @@ impl NodeStartupDeps {
         let clock = Arc::clone(leadership.cluster_time()) as Arc<dyn Clock>;
         let compactor = Compactor::spawn(&root);
         let peers = Arc::new(Peers::with_memory(memory.peers.clone()));
-        let known_members = KnownMembers::of(&settings.data_dir).load();
         let partition_context = SharedReplicaDeps {
-            started_alone: known_members.is_ok_and(|members| members.len() <= 1),
+            single_node: Arc::new(KnownMembers::of(&settings.data_dir)),
             settings: Arc::clone(&settings),
             presence: PresenceBoard::default(),
             uploads: Arc::new(RestoreStagingArea::new(

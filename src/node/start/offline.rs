@@ -4,9 +4,13 @@
 pub use crate::replicas::files::{CONTROLLER, PARTITIONS};
 
 use super::check_controller_directory;
-use crate::log::disk::RealDisk;
+use crate::actors::log::SingleNodeCheck;
+use crate::clustering::peers::KnownMembers;
+use crate::log::disk::{Disk, RealDisk};
 use crate::log::{LogError, stable};
-use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState};
+use crate::raft::{
+    HARD_STATE_FILE, HARD_STATE_LOST, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState,
+};
 use crate::replicas::files::ReplicaIdentityFile;
 use duramen_model::ReplicaId;
 use duramen_ops::data_dir::{DataDirError, read_cluster_and_replicas};
@@ -48,6 +52,15 @@ pub fn expected_logs(
         logs.insert(log, lack);
     }
     Ok(logs)
+}
+
+/// Checks that a log with entries has not lost its vote file. Only a single node starts such a log.
+pub fn check_vote_exists(data_dir: &Path, log: &Path) -> Result<(), LogError> {
+    let file = log.join(HARD_STATE_FILE);
+    if RealDisk.exists(&file).unwrap_or(true) || KnownMembers::of(data_dir).is_single_node() {
+        return Ok(());
+    }
+    Err(LogError::FileDamaged { file: file.display().to_string(), reason: HARD_STATE_LOST.into() })
 }
 
 /// Checks that the file with a replica's Raft vote can be decoded. A missing file is not an error, because a replica

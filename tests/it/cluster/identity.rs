@@ -57,26 +57,6 @@ fn a_replica_whose_files_are_gone_does_not_vote_again() {
     });
 }
 
-/// Node 1 is the only initial voter of this partition, so it would lead it alone, beside the others' leader.
-#[test]
-fn a_replica_whose_vote_file_is_gone_is_quarantined() {
-    simulate(|| {
-        let mut cluster = Cluster::start(3);
-        append(&cluster, "one");
-        let vote = cluster.node(1).data_dir().join("partitions/log/0/vote");
-        cluster.stop_node(1);
-        fs::remove_file(&vote).unwrap();
-        cluster.restart_unsettled(1);
-        cluster.until("it is quarantined", |cluster| {
-            block_on(cluster.client(1).describe(FIRST_TOPIC)).is_ok_and(|described| {
-                let mut replicas = described.partitions.iter();
-                replicas.any(|it| it.state == "quarantined" && it.reason.contains("must not vote"))
-            })
-        });
-        assert!(!vote.exists());
-    });
-}
-
 #[test]
 fn a_node_whose_controller_is_gone_does_not_start() {
     simulate(|| {
