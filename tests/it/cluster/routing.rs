@@ -86,6 +86,26 @@ fn a_follower_shows_only_committed_records() {
 }
 
 #[test]
+fn consume_prints_the_records_that_a_quarantined_follower_lacks() {
+    let cluster = Cluster::start(3);
+    append(&cluster, "before");
+    let leader = cluster.leader_of(FIRST_TOPIC, 0);
+    let address = cluster.node(leader).rpc_addr().to_string();
+    let mut expected = "before\n".to_owned();
+    // The command reads from one of the two followers.
+    for (number, follower) in cluster.nodes().filter(|(number, _)| *number != leader) {
+        let replica = follower.path("partitions/log/0");
+        block_on(follower.tree().quarantine(&replica, "for maintenance")).unwrap();
+        append(&cluster, &format!("without {number}"));
+        expected += &format!("without {number}\n");
+        let output = run(&["consume", FIRST_TOPIC, "--addr", &address], b"");
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(String::from_utf8(output.stdout).unwrap(), expected);
+        block_on(follower.tree().release(&replica)).unwrap();
+    }
+}
+
+#[test]
 fn the_command_parts_lines_by_key_as_kafkas_clients_do_and_keeps_their_order() {
     const PARTITIONS: u32 = 4;
     let cluster = Cluster::start(3);

@@ -4,6 +4,7 @@
 mod fetch;
 mod groups;
 mod keys;
+mod leader_end;
 mod member;
 mod node_finder;
 mod options;
@@ -169,6 +170,7 @@ impl ClusterClient {
     }
 
     /// Starts reading whole batches from a partition. Reads go to the followers in round-robin order, if there are any.
+    /// If a follower ends before the leader's end at the time of this call, the read continues at the leader.
     ///
     /// # Errors
     /// Fails if the read was refused permanently, or no node responded within `retry_timeout`.

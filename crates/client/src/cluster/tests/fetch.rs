@@ -67,6 +67,19 @@ async fn reads_go_to_followers_in_turn() {
 }
 
 #[tokio::test]
+async fn what_a_follower_lacks_is_read_at_the_leader() {
+    for (lag, follower_end) in [(2, 6), (5, 0)] {
+        let world = filled(5).await;
+        let cluster = world.client(&[1]).await;
+        world.lock().lag = lag;
+        let mut chunks = cluster.fetch(&log(), OPTIONS, RETRY_TIMEOUT).await.unwrap();
+        append(&cluster, "after the read began").await;
+        assert_eq!(read_all(&mut chunks).await.unwrap(), all(5));
+        assert_eq!(world.lock().reads, [(2, 0), (1, follower_end)]);
+    }
+}
+
+#[tokio::test]
 async fn a_read_finds_the_only_replica_that_is_left() {
     for left in 1..=3 {
         let world = filled(3).await;
