@@ -166,9 +166,12 @@ impl DataDirError {
                 "replace the link with its target, or use a mount; nothing was changed".into()
             }
             Self::NotADirectory { .. } => "choose another path with --data-dir".into(),
-            Self::Damaged { file, .. } => {
-                format!("restore {} from a backup; nothing was changed", file.display())
-            }
+            Self::Damaged { file, .. } => format!(
+                "put a current copy of {} back if you have one; otherwise replace this node with \
+                 `duramen node replace`, or restore a backup into an empty --data-dir; nothing was \
+                 changed",
+                file.display()
+            ),
             Self::OtherCluster { cluster_id, .. } => format!(
                 "join a member of cluster {cluster_id}, or start with another --data-dir to join \
                  this one"
