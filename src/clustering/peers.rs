@@ -4,10 +4,12 @@ use crate::actors::groups::Groups;
 use crate::actors::log::SingleNodeCheck;
 use crate::actors::raft::{PeerFound, PeerLost};
 use crate::actors::replicator::{PeerEvents, Peers, PeersParts};
+use crate::log::disk::{Disk, RealDisk};
+use crate::replicas::files::CONTROLLER;
 use crate::tree::task::{TracedTaskStep, blocking};
 use duramen_api::addresses::{Addresses, NodeLocation};
 use duramen_model::NodeId;
-use duramen_ops::data_dir::{read_cluster_and_replicas, write_atomically};
+use duramen_ops::data_dir::write_atomically;
 use duramen_supervision::{
     ActorThread, Exhausted, Intensity, Order, Strategy, Supervisor, SupervisorSpec, TreeError,
 };
@@ -76,22 +78,41 @@ impl KnownMembers {
         write_atomically(self.data_dir(), MEMBERS, &serde_json::to_vec_pretty(members)?)
     }
 
+    /// Returns whether the files show that the node has no peers. Blocks on disk I/O.
+    pub(crate) fn is_single_node(&self) -> bool {
+        let is_absent = |path: &Path| RealDisk.exists(path).is_ok_and(|exists| !exists);
+        if is_absent(&self.0) {
+            // A node with a controller has lost the list. One without has never been a member.
+            return is_absent(&self.data_dir().join(CONTROLLER));
+        }
+        self.load().is_ok_and(|members| members.len() <= 1)
+    }
+
     fn data_dir(&self) -> &Path {
         self.0.parent().unwrap_or(Path::new("."))
     }
 }
 
-/// A new member is saved before it gets its replicator, so the list shows it before it can be part of a Raft group.
-impl SingleNodeCheck for KnownMembers {
+/// What a running node knows about having peers.
+#[derive(Debug)]
+pub(crate) struct PeerEvidence {
+    /// Read before anything runs, because a lost member list is rewritten while the catalogue is still incomplete.
+    started_alone: bool,
+    peers: Arc<Peers>,
+}
+
+impl PeerEvidence {
+    /// Blocks on disk I/O.
+    pub(crate) fn at_startup(data_dir: &Path, peers: &Arc<Peers>) -> Self {
+        let started_alone = KnownMembers::of(data_dir).is_single_node();
+        Self { started_alone, peers: Arc::clone(peers) }
+    }
+}
+
+/// A new member cannot catch up and become a voter before it has a replicator.
+impl SingleNodeCheck for PeerEvidence {
     fn is_single_node(&self) -> bool {
-        match read_cluster_and_replicas(self.data_dir()) {
-            Ok((None, _)) => true,
-            // The list is written before `CLUSTER`. If it is gone or damaged, the members are not known.
-            Ok((Some(_), _)) => {
-                self.0.exists() && self.load().is_ok_and(|members| members.len() <= 1)
-            }
-            Err(_) => false,
-        }
+        self.started_alone && self.peers.nodes().is_empty()
     }
 }
 
@@ -142,11 +163,11 @@ pub(super) async fn follow_members_on(
                 // Write on a blocking thread, because the control thread must stay responsive to detect a hung disk.
                 let file = known.clone();
                 let to_save = members.clone();
-                if let Err(error) = blocking(move || file.save(&to_save)).await {
-                    warn!(logger, "the members cannot be saved for the next start";
-                        "error" => %error);
+                match blocking(move || file.save(&to_save)).await {
+                    Ok(()) => saved.clone_from(&members),
+                    Err(error) => warn!(logger, "the members cannot be saved for the next start";
+                        "error" => %error),
                 }
-                saved.clone_from(&members);
             }
             let others: BTreeSet<NodeId> = members.into_keys().filter(|node| *node != me).collect();
             let step = TracedTaskStep::named("FollowMembers");

@@ -62,6 +62,7 @@ fn data_that_a_node_would_refuse_is_reported_as_damaged() {
         ("for store in $LOG/*2.store; do : >$store; done", LOG, true),
         ("printf XXXX | dd of=$LOG/vote bs=1 seek=16 conv=notrunc 2>/dev/null", LOG, true),
         ("rm $LOG/vote members.json", LOG, false),
+        ("rm $LOG/vote members.json CLUSTER", LOG, false),
         ("rm $LOG/*", LOG, false),
         ("rm -r $LOG", LOG, false),
         ("cp partitions/log/0/replica $LOG", LOG, false),

@@ -51,7 +51,7 @@ pub struct LogPlan {
 
 /// Tells a single node, whose replicas can do without their Raft votes, from a node that may have peers.
 pub(crate) trait SingleNodeCheck: Debug + Send + Sync {
-    /// Returns whether the node is known to have no peers now. Blocks on disk I/O.
+    /// Returns whether the node is known to have no peers now.
     fn is_single_node(&self) -> bool;
 }
 

@@ -18,7 +18,7 @@ use crate::actors::replicator::Peers;
 use crate::actors::tiering::SharedObjectStoreHandle;
 use crate::clustering::handover::ShutdownLeadershipTransfer;
 use crate::clustering::membership::advertised_rpc;
-use crate::clustering::peers::KnownMembers;
+use crate::clustering::peers::PeerEvidence;
 use crate::clustering::{ClusterComponents, advertise};
 use crate::diagnosis::alerts::AlertEvaluator;
 use crate::diagnosis::condition::{NodeConditionMonitor, clock_error};
@@ -270,7 +270,7 @@ impl NodeStartupDeps {
         let compactor = Compactor::spawn(&root);
         let peers = Arc::new(Peers::with_memory(memory.peers.clone()));
         let partition_context = SharedReplicaDeps {
-            single_node: Arc::new(KnownMembers::of(&settings.data_dir)),
+            single_node: Arc::new(PeerEvidence::at_startup(&settings.data_dir, &peers)),
             settings: Arc::clone(&settings),
             presence: PresenceBoard::default(),
             uploads: Arc::new(RestoreStagingArea::new(

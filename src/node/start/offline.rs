@@ -4,7 +4,6 @@
 pub use crate::replicas::files::{CONTROLLER, PARTITIONS};
 
 use super::check_controller_directory;
-use crate::actors::log::SingleNodeCheck;
 use crate::clustering::peers::KnownMembers;
 use crate::log::disk::{Disk, RealDisk};
 use crate::log::{LogError, stable};

@@ -34,24 +34,28 @@ fn restart_without(cluster: &mut Cluster, files: &[&str]) {
     cluster.restart_unsettled(1);
 }
 
-#[test]
-fn the_replica_is_quarantined_when_its_node_starts() {
-    simulate(|| {
+fn is_quarantined_without(files: &'static [&str]) {
+    simulate(move || {
         let mut cluster = Cluster::start(3);
         append(&cluster, "one");
-        restart_without(&mut cluster, &[VOTE]);
+        restart_without(&mut cluster, files);
         until_quarantined(&cluster);
     });
 }
 
 #[test]
+fn the_replica_is_quarantined_when_its_node_starts() {
+    is_quarantined_without(&[VOTE]);
+}
+
+#[test]
 fn the_replica_is_quarantined_if_the_member_list_is_gone_too() {
-    simulate(|| {
-        let mut cluster = Cluster::start(3);
-        append(&cluster, "one");
-        restart_without(&mut cluster, &[VOTE, "members.json"]);
-        until_quarantined(&cluster);
-    });
+    is_quarantined_without(&[VOTE, "members.json"]);
+}
+
+#[test]
+fn the_replica_is_quarantined_if_the_cluster_file_is_gone_too() {
+    is_quarantined_without(&[VOTE, "CLUSTER"]);
 }
 
 #[test]
