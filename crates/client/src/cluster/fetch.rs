@@ -47,10 +47,8 @@ pub struct ClusterChunks {
     /// The latest result of counting the last N records, while that count needs further requests.
     unfinished_count: Option<ResolvedStartOffset>,
     selection: FetchFilter,
-    /// The leader's log end when the read began, for a read that ends and could otherwise miss records.
-    leader_end: Option<Offset>,
-    /// Whether a replica has ended the read before `leader_end`, so that the rest comes from the leader.
-    is_finishing_at_leader: bool,
+    /// The partition's end when the read began. A replica that has not reached it would end the read too early.
+    required_end: Option<ResolvedStartOffset>,
     /// Whether the read was opened successfully at least once.
     has_begun: bool,
     /// The maximum time to keep retrying without a response.
@@ -84,7 +82,7 @@ impl ClusterChunks {
         let mut opened = Self { selection, ..Self::new(cluster, target, options, retry_timeout) };
         opened.locate().await?;
         if opened.may_end_early() {
-            opened.leader_end = opened.cluster.end_at_leader(target, retry_timeout / 2).await;
+            opened.required_end = opened.cluster.newest_end(target, retry_timeout / 2).await;
         }
         opened.ensure_open().await?;
         opened.has_begun = true;
@@ -129,8 +127,7 @@ impl ClusterChunks {
             is_located: false,
             unfinished_count: None,
             selection: FetchFilter::default(),
-            leader_end: None,
-            is_finishing_at_leader: false,
+            required_end: None,
             has_begun: false,
             retry_timeout,
             chunks: None,
@@ -230,7 +227,16 @@ impl ClusterChunks {
         position: Position,
         consistency: Consistency,
     ) -> Result<ResolvedStartOffset, ClientError> {
-        let mut client = self.replica().await?;
+        let client = self.replica().await?;
+        self.request_offset_at(client, position, consistency).await
+    }
+
+    async fn request_offset_at(
+        &self,
+        mut client: Client,
+        position: Position,
+        consistency: Consistency,
+    ) -> Result<ResolvedStartOffset, ClientError> {
         let address = client.address().to_owned();
         let lookup =
             fetch::locate(&mut client, &self.target, position, consistency, self.unfinished_count);
@@ -269,9 +275,6 @@ impl ClusterChunks {
     /// Fails if the read was refused permanently, or no replica responded within the read's `retry_timeout`.
     pub async fn next(&mut self) -> Result<Option<Chunk>, ClientError> {
         loop {
-            if self.is_finishing_at_leader && !self.lacks_records() {
-                return Ok(None);
-            }
             self.ensure_open().await?;
             let Some((_, chunks)) = &mut self.chunks else { continue };
             // Only a read that follows the log may wait indefinitely.
@@ -287,11 +290,6 @@ impl ClusterChunks {
                     if let Some(chunk) = self.skip_delivered_records(chunk)? {
                         return Ok(Some(chunk));
                     }
-                }
-                Ok(None) if !self.is_finishing_at_leader && self.lacks_records() => {
-                    self.is_finishing_at_leader = true;
-                    self.chunks = None;
-                    self.failed_attempts = 0;
                 }
                 Ok(None) if !self.options.follow => return Ok(None),
                 // A read that follows the log never completes by itself, so the replica must be shutting down.
@@ -312,21 +310,6 @@ impl ClusterChunks {
                 }
             }
         }
-    }
-
-    /// Returns whether this read could end at a follower that is behind. A follower that is quarantined, cut off or
-    /// catching up can lack any number of records.
-    fn may_end_early(&self) -> bool {
-        !self.options.follow
-            && self.options.consistency == Consistency::Committed
-            && self.cluster.routes().replicas(&self.target).len() > 1
-    }
-
-    /// Returns whether the leader had records that this read wants and has not returned.
-    fn lacks_records(&self) -> bool {
-        let next = self.next.or(self.first()).unwrap_or_default();
-        let wants_more = self.options.records_max.is_none_or(|most| self.read < most);
-        wants_more && self.leader_end.is_some_and(|end| next < end)
     }
 
     fn drop_replica(&mut self) -> String {
@@ -388,7 +371,7 @@ impl ClusterChunks {
     }
 
     async fn try_open(&mut self, options: FetchOptions) -> Result<(String, Chunks), ClientError> {
-        let mut client = self.replica().await?;
+        let mut client = self.replica_with_all_records().await?;
         let address = client.address().to_owned();
         let opening =
             fetch::open(&mut client, &self.target, options, self.topic_id, &self.selection);
@@ -400,9 +383,54 @@ impl ClusterChunks {
         Ok((address, chunks))
     }
 
+    /// Returns whether this read could end at a follower that is behind. A follower that is quarantined, cut off or
+    /// catching up can lack any number of records.
+    fn may_end_early(&self) -> bool {
+        !self.options.follow
+            && self.options.consistency == Consistency::Committed
+            && self.cluster.routes().replicas(&self.target).len() > 1
+    }
+
+    /// Like [`Self::replica`], but fails for a replica that has not reached `required_end`.
+    async fn replica_with_all_records(&mut self) -> Result<Client, ClientError> {
+        let client = self.replica().await?;
+        let Some(required) = self.required_end else { return Ok(client) };
+        if self.has_reached(&client, required).await? {
+            return Ok(client);
+        }
+        // A busy partition's followers are often a little behind, which is no reason for a pause.
+        let leader = self.cluster.routes().leader(&self.target);
+        if let Some(leader) = leader.filter(|_| self.failed_attempts == 0) {
+            let client = self.cluster.node(&leader).await?;
+            if self.has_reached(&client, required).await? {
+                return Ok(client);
+            }
+        }
+        Err(ClientError::Refused(Refusal {
+            code: Code::Unavailable,
+            message: format!(
+                "the partition had reached offset {} when the read began, and no replica that responds has yet",
+                required.offset
+            ),
+            retry_after: Some(Duration::ZERO),
+            definite: true,
+            leader: None,
+        }))
+    }
+
+    async fn has_reached(
+        &self,
+        replica: &Client,
+        required: ResolvedStartOffset,
+    ) -> Result<bool, ClientError> {
+        let end =
+            self.request_offset_at(replica.clone(), Position::End, Consistency::Committed).await?;
+        // A topic that was created again has a higher id, and other offsets.
+        Ok(end.offset >= required.offset || end.topic_id > required.topic_id)
+    }
+
     /// Chooses a replica to read from, and connects to it. The followers are tried in turn, and then the leader. A read
-    /// that starts near the log end goes straight to the leader, which has the newest records. So does the rest of a
-    /// read that a follower has ended early.
+    /// that starts near the log end goes straight to the leader, which has the newest records.
     async fn replica(&mut self) -> Result<Client, ClientError> {
         if self.cluster.routes().replicas(&self.target).is_empty() || self.failed_attempts > 0 {
             self.cluster.refresh().await;
@@ -410,7 +438,7 @@ impl ClusterChunks {
         let replicas = self.cluster.routes().replicas(&self.target);
         let leader = self.cluster.routes().leader(&self.target);
         let followers = replicas.len() - usize::from(leader.is_some() && !replicas.is_empty());
-        let wants_leader = self.is_finishing_at_leader || (self.is_near_end && self.next.is_none());
+        let wants_leader = self.is_near_end && self.next.is_none();
         let is_leaders_turn = wants_leader || self.failed_attempts as usize >= followers;
         match (leader, replicas.get(self.next_follower % followers.max(1))) {
             (Some(leader), _) if is_leaders_turn && self.failed_attempts.is_multiple_of(2) => {

@@ -4,8 +4,8 @@
 mod fetch;
 mod groups;
 mod keys;
-mod leader_end;
 mod member;
+mod newest_end;
 mod node_finder;
 mod options;
 mod partition_sender;
@@ -102,6 +102,8 @@ struct NodeConnectionState {
     tls_rejection: Option<TlsRejection>,
     /// The time at which the client last dropped its connection to this node.
     lost_at: Option<Duration>,
+    /// The time at which the node last failed to say in time where a partition ends.
+    end_lookup_timed_out_at: Option<Duration>,
 }
 
 /// A node to send appends to.
@@ -170,7 +172,7 @@ impl ClusterClient {
     }
 
     /// Starts reading whole batches from a partition. Reads go to the followers in round-robin order, if there are any.
-    /// If a follower ends before the leader's end at the time of this call, the read continues at the leader.
+    /// A read that does not follow the log passes over a follower that lacks records which the leader has.
     ///
     /// # Errors
     /// Fails if the read was refused permanently, or no node responded within `retry_timeout`.
@@ -523,6 +525,7 @@ impl ClusterClient {
                 client: None,
                 tls_rejection: None,
                 lost_at: None,
+                end_lookup_timed_out_at: None,
             });
             (node.breaker.clone(), node.client.clone())
         };

@@ -67,16 +67,43 @@ async fn reads_go_to_followers_in_turn() {
 }
 
 #[tokio::test]
-async fn what_a_follower_lacks_is_read_at_the_leader() {
-    for (lag, follower_end) in [(2, 6), (5, 0)] {
+async fn a_follower_that_lacks_records_is_not_read() {
+    for lag in [2, 5] {
         let world = filled(5).await;
         let cluster = world.client(&[1]).await;
+        // As after a probe that preferred another node.
+        cluster.drop_connection(&world.address(1));
         world.lock().lag = lag;
         let mut chunks = cluster.fetch(&log(), OPTIONS, RETRY_TIMEOUT).await.unwrap();
-        append(&cluster, "after the read began").await;
         assert_eq!(read_all(&mut chunks).await.unwrap(), all(5));
-        assert_eq!(world.lock().reads, [(2, 0), (1, follower_end)]);
+        assert_eq!(world.lock().reads, [(1, 0)]);
     }
+}
+
+#[tokio::test]
+async fn without_a_leader_the_follower_with_the_most_records_is_read() {
+    for current in [2, 3] {
+        let world = filled(5).await;
+        let cluster = world.client(&[2]).await;
+        world.stop(1);
+        world.lock().lag = 2;
+        world.lock().current_follower = Some(current);
+        let mut chunks = cluster.fetch(&log(), OPTIONS, RETRY_TIMEOUT).await.unwrap();
+        assert_eq!(read_all(&mut chunks).await.unwrap(), all(5));
+        assert_eq!(world.lock().reads, [(current, 0)]);
+    }
+}
+
+#[tokio::test]
+async fn a_read_fails_if_only_replicas_that_lack_its_records_are_left() {
+    let world = filled(5).await;
+    let cluster = world.client(&[2]).await;
+    world.lock().lag = 2;
+    world.lock().cut_reads_after = Some(1);
+    let mut chunks = cluster.fetch(&log(), OPTIONS, Duration::from_secs(2)).await.unwrap();
+    world.stop(1);
+    assert!(read_all(&mut chunks).await.is_err());
+    assert_eq!(world.lock().reads, [(1, 0)]);
 }
 
 #[tokio::test]

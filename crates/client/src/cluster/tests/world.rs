@@ -59,6 +59,8 @@ pub struct ScriptedClusterState {
     pub reads: Vec<(u32, u64)>,
     /// The number of batches by which a follower lags behind.
     pub lag: usize,
+    /// A follower that does not lag.
+    pub current_follower: Option<u32>,
     /// The topic id, which is 0 unless a test sets it.
     pub topic_id: u32,
     /// Whether the topic has been deleted.
@@ -153,6 +155,13 @@ impl ScriptedCluster {
 }
 
 impl ScriptedClusterState {
+    /// Returns the batches that a node has, and their end offset.
+    fn log_at(&self, node: u32) -> (&[(Bytes, u64)], u64) {
+        let is_current = self.leader == node || self.current_follower == Some(node);
+        let count = self.stored.len() - if is_current { 0 } else { self.lag };
+        (&self.stored[..count], self.stored.get(count).map_or(self.end(), |(_, base)| *base))
+    }
+
     fn leader(&self) -> Option<pb::Leader> {
         let rpc_addr = self.addresses.get((self.leader as usize).checked_sub(1)?)?.clone();
         Some(pb::Leader { node: self.leader, rpc_addr, term: self.term })
@@ -336,9 +345,7 @@ impl Log for ScriptedClusterNode {
             _ => 0,
         };
         state.reads.push((self.node, from));
-        let lag = if state.leader == self.node { 0 } else { state.lag };
-        let visible = &state.stored[..state.stored.len() - lag];
-        let end = state.stored.get(visible.len()).map_or(state.end(), |(_, base)| *base);
+        let (visible, end) = state.log_at(self.node);
         if from > end {
             return Err(Status::out_of_range("beyond the end"));
         }
@@ -383,7 +390,7 @@ impl Log for ScriptedClusterNode {
         let request = request.into_inner();
         state.check_topic(&request)?;
         let base_offset = match request.position {
-            Some(pb::fetch_request::Position::End(_)) => state.end(),
+            Some(pb::fetch_request::Position::End(_)) => state.log_at(self.node).1,
             Some(pb::fetch_request::Position::BeforeEnd(count)) => state.end() - count,
             other => return Err(Status::unimplemented(format!("{other:?} is not in the script"))),
         };

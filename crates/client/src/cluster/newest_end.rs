@@ -1,0 +1,58 @@
+//! Finds where a partition ends, so that a read can avoid the replicas that lack records.
+
+use super::ClusterClient;
+use crate::fetch::{self, ResolvedStartOffset};
+use crate::{Consistency, Position, Target};
+use futures_util::future::join_all;
+use std::time::Duration;
+
+/// The maximum time to wait for a replica. A read must also work while some are down.
+const TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a node is not asked again after a timeout. Otherwise, it would delay the read of each of its partitions.
+const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl ClusterClient {
+    /// Returns the end of a partition's readable records at its leader or, if that does not respond, the highest end
+    /// among the other replicas. Returns `None` if no replica responds in `time_max`.
+    pub(super) async fn newest_end(
+        &self,
+        target: &Target,
+        time_max: Duration,
+    ) -> Option<ResolvedStartOffset> {
+        let timeout = TIMEOUT.min(time_max / 2);
+        let leader = self.routes().leader(target);
+        if let Some(leader) = &leader
+            && let Some(end) = self.end_at(leader, target, timeout).await
+        {
+            return Some(end);
+        }
+        let replicas = self.routes().replicas(target);
+        let others = replicas.iter().filter(|address| Some(*address) != leader.as_ref());
+        let ends = join_all(others.map(|address| self.end_at(address, target, timeout))).await;
+        ends.into_iter().flatten().max_by_key(|end| end.offset)
+    }
+
+    async fn end_at(
+        &self,
+        address: &str,
+        target: &Target,
+        timeout: Duration,
+    ) -> Option<ResolvedStartOffset> {
+        let timed_out_at = self.nodes().get(address).and_then(|node| node.end_lookup_timed_out_at);
+        if timed_out_at.is_some_and(|at| self.now().saturating_sub(at) < PAUSE_AFTER_TIMEOUT) {
+            return None;
+        }
+        let lookup = async {
+            let mut client = self.node(address).await?;
+            fetch::locate(&mut client, target, Position::End, Consistency::Committed, None).await
+        };
+        let Ok(end) = tokio::time::timeout(timeout, lookup).await else {
+            self.drop_connection(address);
+            if let Some(node) = self.nodes().get_mut(address) {
+                node.end_lookup_timed_out_at = Some(self.now());
+            }
+            return None;
+        };
+        end.inspect_err(|error| self.drop_connection_after(error)).ok()
+    }
+}
