@@ -143,16 +143,14 @@ fn a_recovered_registry_skips_the_ids_that_it_may_have_lost() {
             let rack = settings.node.name.as_ref().unwrap().replace("n4", "n3");
             settings.node.labels.0.insert("rack".into(), rack);
         });
-        // Of these two, the registry uses the node with fewer replicas.
-        pin(&cluster, "log", 0, &[3]);
         assert_eq!(register(&cluster, "int"), 1);
-        let registry = cluster.group("__duramen_schemas", 0);
-        cluster.until("the registry does without n3, and the controller without n4", |cluster| {
-            let catalogue = cluster.node(1).cluster().control.catalogue();
-            let mut voters = catalogue.placement(registry).unwrap().voters();
-            voters.all(|id| id.node().0 != 3)
-                && catalogue.controller.voters.iter().all(|id| id.node().0 != 4)
-        });
+        cluster.until_healthy();
+        let catalogue = cluster.node(1).cluster().control.catalogue();
+        let mut voters: Vec<_> = catalogue.controller.voters.iter().map(|id| id.node().0).collect();
+        voters.sort_unstable();
+        assert_eq!(voters, [1, 2, 3]);
+        // Without n2 and n4, the controller keeps its majority, and the registry does not.
+        pin(&cluster, "__duramen_schemas", 0, &[1, 2, 4]);
         cluster.until_healthy();
         cluster.crash(2);
         cluster.crash(4);
