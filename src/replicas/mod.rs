@@ -204,7 +204,13 @@ impl Partitions {
         let plan = plan_of(&first);
         let directory = plan.directory(&context.settings);
         files::reject_symlinks(&context.settings.data_dir, &directory)
-            .and_then(|()| add_missing_vote(&*context.disk, &directory, first.replica))
+            .and_then(|()| {
+                // A member that has lost `CLUSTER` and `replicas.json` gets here too, and must not become a lone voter.
+                if !context.single_node.is_single_node() {
+                    return Ok(());
+                }
+                add_missing_vote(&*context.disk, &directory, first.replica)
+            })
             .and_then(|()| {
                 ReplicaIdentityFile::new(first.group, first.replica)
                     .write(&*context.disk, &directory)

@@ -59,6 +59,11 @@ fn the_replica_is_quarantined_if_the_cluster_file_is_gone_too() {
 }
 
 #[test]
+fn the_replica_is_not_adopted_as_a_new_nodes_log() {
+    is_quarantined_without(&[VOTE, "CLUSTER", "replicas.json"]);
+}
+
+#[test]
 fn the_replica_is_quarantined_on_a_node_that_had_no_peers_when_it_started() {
     simulate(|| {
         let cluster = Cluster::start(3);
