@@ -8,13 +8,17 @@ use duramen::wire::client::{
 };
 use duramen::wire::pb::duramen::v1 as pb;
 use std::fs;
-use std::process::{Command, Stdio};
+use std::process::Command;
+use std::time::Duration;
 use tonic::Code;
 
 /// Replaces the key of `first`. That invalidates a token as its expiry does, but at a moment that the test chooses.
 fn trust_only(node: &TestNode, first: &Issuer, issuer: &Issuer) {
     fs::rename(issuer.keys_file(), first.keys_file()).unwrap();
-    let mut client = issuer.client(node.rpc_addr(), "root");
+    // The node throttles a token after failed attempts, so this one must differ from that of the client under test.
+    let token = Bearer::new(&issuer.token_for("root", Duration::from_secs(600))).unwrap();
+    let options = ClientOptions { token, ..ClientOptions::default() };
+    let mut client = block_on(Client::connect(&node.rpc_addr().to_string(), options)).unwrap();
     until("the new key is in force", || block_on(client.describe("log")).is_ok());
 }
 
@@ -64,13 +68,8 @@ fn a_benchmark_continues_with_the_renewed_token_and_fails_without_one() {
     let file = first.keys_file().with_file_name("token");
     fs::write(&file, first.token("root")).unwrap();
     let line = format!("bench steady --rate 50 --seconds 3600 --rpc-addr {}", node.rpc_addr());
-    let mut bench = Process::spawn(
-        Command::new(EXE)
-            .args(line.split(' '))
-            .arg("--token-file")
-            .arg(&file)
-            .stderr(Stdio::null()),
-    );
+    let mut bench =
+        Process::spawn(Command::new(EXE).args(line.split(' ')).arg("--token-file").arg(&file));
     let mut until_records_arrive = |issuer: &Issuer| {
         let mut client = issuer.client(node.rpc_addr(), "root");
         let mut end = || block_on(client.describe("log")).unwrap().partitions[0].high_watermark;

@@ -175,7 +175,9 @@ fn streams_of_a_token_go_on_when_another_key_comes_beside_its_own() {
     };
     let before = std::fs::read_to_string(issuer.keys_file()).unwrap();
     let both = serde_json::json!({ "keys": [key(&before), key(&another.for_nodes())] });
-    std::fs::write(issuer.keys_file(), both.to_string()).unwrap();
+    let next = issuer.keys_file().with_extension("next");
+    std::fs::write(&next, both.to_string()).unwrap();
+    std::fs::rename(next, issuer.keys_file()).unwrap();
     let issued = {
         use duramen::access::{RequiredTokenClaims, new_token};
         use duramen::model::{Clock, SystemClock};
