@@ -93,6 +93,8 @@ pub struct Chunks {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ResolvedStartOffset {
     pub offset: Offset,
+    /// The end of the readable records at the replica that responded.
+    pub end: Offset,
     /// The topic id, or 0 if the node is too old to send it.
     pub topic_id: u32,
     /// Set if `offset` is only an upper bound, because the node has not counted all of the last N records yet.
@@ -185,10 +187,12 @@ pub(super) async fn locate(
     };
     let result = client.grpc.fetch_once(request(client, message)).await;
     let response = result.map_err(|status| ClientError::of(status, &client.address))?;
-    let pb::FetchResponse { base_offset, topic_id, remaining_count, .. } = response.into_inner();
+    let pb::FetchResponse { base_offset, high_watermark, topic_id, remaining_count, .. } =
+        response.into_inner();
+    let end = Offset(high_watermark);
     // An older node ignores `count_before`, so the earlier bound may be the better one.
     let offset = earlier.map_or(base_offset, |earlier| earlier.offset.0.min(base_offset));
-    Ok(ResolvedStartOffset { offset: Offset(offset), topic_id, remaining_count })
+    Ok(ResolvedStartOffset { offset: Offset(offset), end, topic_id, remaining_count })
 }
 
 impl Chunk {

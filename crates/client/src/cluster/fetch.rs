@@ -4,6 +4,7 @@
 //! offset before the first replica is read, so a failover never changes where the read starts.
 
 use super::ClusterClient;
+use super::newest_end::ReplicaEnd;
 use crate::fetch::{self, ResolvedStartOffset};
 use crate::{
     Chunk, Chunks, Client, ClientError, Consistency, FetchFilter, FetchOptions, Position, Refusal,
@@ -48,7 +49,7 @@ pub struct ClusterChunks {
     unfinished_count: Option<ResolvedStartOffset>,
     selection: FetchFilter,
     /// The partition's end when the read began. A replica that has not reached it would end the read too early.
-    required_end: Option<ResolvedStartOffset>,
+    required_end: Option<ReplicaEnd>,
     /// Whether the read was opened successfully at least once.
     has_begun: bool,
     /// The maximum time to keep retrying without a response.
@@ -81,7 +82,7 @@ impl ClusterChunks {
     ) -> Result<Self, ClientError> {
         let mut opened = Self { selection, ..Self::new(cluster, target, options, retry_timeout) };
         opened.locate().await?;
-        if opened.may_end_early() {
+        if opened.may_end_early() && opened.required_end.is_none() {
             opened.required_end = opened.cluster.newest_end(target, retry_timeout / 2).await;
         }
         opened.ensure_open().await?;
@@ -181,14 +182,14 @@ impl ClusterChunks {
     }
 
     /// Resolves a start position to an offset with a linearizable read, which sees all records acknowledged so far.
-    /// Returns `None` if no node can resolve the position in time.
+    /// The response also gives `required_end`. Returns `None` if no node can resolve the position in time.
     async fn locate_newest(&mut self, position: Position) -> Option<ResolvedStartOffset> {
         let time = LATEST_OFFSET_TIMEOUT.min(self.retry_timeout / 2);
         let pauses = self.cluster.0.options.pauses;
         let located = async {
             loop {
                 let error = match self.request_offset(position, Consistency::Linearizable).await {
-                    Ok(located) => return Some(located),
+                    Ok(response) => return Some(response),
                     Err(error) => error,
                 };
                 let may_retry = error.class() == ErrorClass::Retryable
@@ -200,9 +201,11 @@ impl ClusterChunks {
                 tokio::time::sleep(pauses.pause(self.failed_attempts, self.rng.fraction())).await;
             }
         };
-        let located = tokio::time::timeout(time, located).await.ok().flatten();
+        let response = tokio::time::timeout(time, located).await.ok().flatten();
         self.failed_attempts = 0;
-        located
+        let (address, located) = response?;
+        self.required_end = self.may_end_early().then(|| ReplicaEnd::new(&address, located));
+        Some(located)
     }
 
     /// Resolves a start position to an offset on any reachable replica.
@@ -213,7 +216,7 @@ impl ClusterChunks {
     ) -> Result<ResolvedStartOffset, ClientError> {
         loop {
             match self.request_offset(position, consistency).await {
-                Ok(located) => {
+                Ok((_, located)) => {
                     self.failed_attempts = 0;
                     return Ok(located);
                 }
@@ -222,13 +225,15 @@ impl ClusterChunks {
         }
     }
 
+    /// Asks one replica to resolve a position. Returns its address and its response.
     async fn request_offset(
         &mut self,
         position: Position,
         consistency: Consistency,
-    ) -> Result<ResolvedStartOffset, ClientError> {
+    ) -> Result<(String, ResolvedStartOffset), ClientError> {
         let client = self.replica().await?;
-        self.request_offset_at(client, position, consistency).await
+        let address = client.address().to_owned();
+        Ok((address, self.request_offset_at(client, position, consistency).await?))
     }
 
     async fn request_offset_at(
@@ -394,7 +399,7 @@ impl ClusterChunks {
     /// Like [`Self::replica`], but fails for a replica that has not reached `required_end`.
     async fn replica_with_all_records(&mut self) -> Result<Client, ClientError> {
         let client = self.replica().await?;
-        let Some(required) = self.required_end else { return Ok(client) };
+        let Some(required) = &self.required_end else { return Ok(client) };
         if self.has_reached(&client, required).await? {
             return Ok(client);
         }
@@ -409,7 +414,8 @@ impl ClusterChunks {
         Err(ClientError::Refused(Refusal {
             code: Code::Unavailable,
             message: format!(
-                "the partition had reached offset {} when the read began, and no replica that responds has yet",
+                "the partition had reached offset {} when the read began, but the replicas that respond are behind: \
+                 `duramen cluster health` shows the node that is missing; read again when it is back",
                 required.offset
             ),
             retry_after: Some(Duration::ZERO),
@@ -421,12 +427,17 @@ impl ClusterChunks {
     async fn has_reached(
         &self,
         replica: &Client,
-        required: ResolvedStartOffset,
+        required: &ReplicaEnd,
     ) -> Result<bool, ClientError> {
-        let end =
+        // After a failure, the replica that gave the end may have restarted without its records.
+        let is_first_attempt = !self.has_begun && self.failed_attempts == 0;
+        if is_first_attempt && replica.address() == required.address {
+            return Ok(true);
+        }
+        let located =
             self.request_offset_at(replica.clone(), Position::End, Consistency::Committed).await?;
         // A topic that was created again has a higher id, and other offsets.
-        Ok(end.offset >= required.offset || end.topic_id > required.topic_id)
+        Ok(located.end >= required.offset || located.topic_id > required.topic_id)
     }
 
     /// Chooses a replica to read from, and connects to it. The followers are tried in turn, and then the leader. A read

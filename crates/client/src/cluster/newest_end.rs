@@ -3,6 +3,7 @@
 use super::ClusterClient;
 use crate::fetch::{self, ResolvedStartOffset};
 use crate::{Consistency, Position, Target};
+use duramen_model::Offset;
 use futures_util::future::join_all;
 use std::time::Duration;
 
@@ -11,6 +12,21 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node is not asked again after a timeout. Otherwise, it would delay the read of each of its partitions.
 const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The end of a partition's readable records at one replica.
+#[derive(Debug)]
+pub(super) struct ReplicaEnd {
+    pub address: String,
+    pub offset: Offset,
+    pub topic_id: u32,
+}
+
+impl ReplicaEnd {
+    /// Takes the end from the response of the replica at `address`.
+    pub fn new(address: &str, located: ResolvedStartOffset) -> Self {
+        Self { address: address.to_owned(), offset: located.end, topic_id: located.topic_id }
+    }
+}
+
 impl ClusterClient {
     /// Returns the end of a partition's readable records at its leader or, if that does not respond, the highest end
     /// among the other replicas. Returns `None` if no replica responds in `time_max`.
@@ -18,7 +34,7 @@ impl ClusterClient {
         &self,
         target: &Target,
         time_max: Duration,
-    ) -> Option<ResolvedStartOffset> {
+    ) -> Option<ReplicaEnd> {
         let timeout = TIMEOUT.min(time_max / 2);
         let leader = self.routes().leader(target);
         if let Some(leader) = &leader
@@ -37,7 +53,7 @@ impl ClusterClient {
         address: &str,
         target: &Target,
         timeout: Duration,
-    ) -> Option<ResolvedStartOffset> {
+    ) -> Option<ReplicaEnd> {
         let timed_out_at = self.nodes().get(address).and_then(|node| node.end_lookup_timed_out_at);
         if timed_out_at.is_some_and(|at| self.now().saturating_sub(at) < PAUSE_AFTER_TIMEOUT) {
             return None;
@@ -53,6 +69,7 @@ impl ClusterClient {
             }
             return None;
         };
-        end.inspect_err(|error| self.drop_connection_after(error)).ok()
+        let located = end.inspect_err(|error| self.drop_connection_after(error)).ok()?;
+        Some(ReplicaEnd::new(address, located))
     }
 }

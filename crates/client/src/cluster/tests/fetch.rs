@@ -81,6 +81,20 @@ async fn a_follower_that_lacks_records_is_not_read() {
 }
 
 #[tokio::test]
+async fn the_leader_is_asked_once_for_the_end() {
+    for (position, batches) in [(Position::Start, 5), (Position::BeforeEnd(4), 2)] {
+        let world = filled(5).await;
+        let cluster = world.client(&[1]).await;
+        world.lock().lag = 2;
+        let options = FetchOptions { position, ..OPTIONS };
+        let mut chunks = cluster.fetch(&log(), options, RETRY_TIMEOUT).await.unwrap();
+        assert_eq!(read_all(&mut chunks).await.unwrap().len(), batches);
+        let at_leader = world.lock().lookups.iter().filter(|node| **node == 1).count();
+        assert_eq!(at_leader, 1, "{position:?}");
+    }
+}
+
+#[tokio::test]
 async fn without_a_leader_the_follower_with_the_most_records_is_read() {
     for current in [2, 3] {
         let world = filled(5).await;
@@ -96,14 +110,17 @@ async fn without_a_leader_the_follower_with_the_most_records_is_read() {
 
 #[tokio::test]
 async fn a_read_fails_if_only_replicas_that_lack_its_records_are_left() {
-    let world = filled(5).await;
-    let cluster = world.client(&[2]).await;
-    world.lock().lag = 2;
-    world.lock().cut_reads_after = Some(1);
-    let mut chunks = cluster.fetch(&log(), OPTIONS, Duration::from_secs(2)).await.unwrap();
-    world.stop(1);
-    assert!(read_all(&mut chunks).await.is_err());
-    assert_eq!(world.lock().reads, [(1, 0)]);
+    for (position, first) in [(Position::Start, 0), (Position::BeforeEnd(8), 2)] {
+        let world = filled(5).await;
+        let cluster = world.client(&[2]).await;
+        world.lock().lag = 2;
+        world.lock().cut_reads_after = Some(1);
+        let options = FetchOptions { position, ..OPTIONS };
+        let mut chunks = cluster.fetch(&log(), options, Duration::from_secs(2)).await.unwrap();
+        world.stop(1);
+        assert!(read_all(&mut chunks).await.is_err());
+        assert_eq!(world.lock().reads, [(1, first)]);
+    }
 }
 
 #[tokio::test]

@@ -57,6 +57,8 @@ pub struct ScriptedClusterState {
     pub busy_reads: u32,
     /// The node and start offset of each read request.
     pub reads: Vec<(u32, u64)>,
+    /// The node of each request that resolves a position.
+    pub lookups: Vec<u32>,
     /// The number of batches by which a follower lags behind.
     pub lag: usize,
     /// A follower that does not lag.
@@ -386,16 +388,20 @@ impl Log for ScriptedClusterNode {
         &self,
         request: Request<pb::FetchRequest>,
     ) -> Result<Response<pb::FetchResponse>, Status> {
-        let state = self.world.lock();
+        let mut state = self.world.lock();
         let request = request.into_inner();
         state.check_topic(&request)?;
+        state.lookups.push(self.node);
+        let high_watermark = state.log_at(self.node).1;
         let base_offset = match request.position {
-            Some(pb::fetch_request::Position::End(_)) => state.log_at(self.node).1,
+            Some(pb::fetch_request::Position::End(_)) => high_watermark,
             Some(pb::fetch_request::Position::BeforeEnd(count)) => state.end() - count,
             other => return Err(Status::unimplemented(format!("{other:?} is not in the script"))),
         };
         let topic_id = state.topic_id;
-        Ok(Response::new(pb::FetchResponse { base_offset, topic_id, ..Default::default() }))
+        let response =
+            pb::FetchResponse { base_offset, high_watermark, topic_id, ..Default::default() };
+        Ok(Response::new(response))
     }
 
     async fn describe(
