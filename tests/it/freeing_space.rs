@@ -269,6 +269,41 @@ fn leadership_moves_from_a_full_disk_to_a_replica_with_space() {
 }
 
 #[test]
+fn the_only_replica_gets_peers_although_its_disk_is_full() {
+    simulate(|| {
+        let cluster = cluster_on_small_disks();
+        cluster.create_topic("events", 1, 1);
+        let first = cluster.leader_of("events", 0);
+        let store_at = |number: usize| {
+            let record = Record::of_value(vec![7; 40_000], Timestamp(1));
+            let partition = cluster.node(number).partition("events", 0);
+            partition.propose_records(vec![record]).and_then(block_on)
+        };
+        let disk = cluster.node(first).sim_disk();
+        disk.set_capacity(disk.used_bytes() + RESERVE * 5 / 4);
+        let mut stored = 0;
+        while store_at(first).is_ok() {
+            stored += 1;
+        }
+
+        let raise = Command::AlterTopic {
+            name: TopicName::new("events").unwrap(),
+            partitions: None,
+            replication_factor: Some(3),
+            settings: TopicSettings::default(),
+        };
+        block_on(cluster.node(first).cluster().control.change(raise)).unwrap();
+        let ack = cluster.until_some("another leader acknowledges a record", |cluster| {
+            let described = cluster.node(first).partition("events", 0).describe();
+            assert_eq!(described.restarts, 0);
+            store_at(cluster.leader_of("events", 0)).ok()
+        });
+        assert!(stored > 0);
+        assert_eq!(ack.base_offset.0, stored);
+    });
+}
+
+#[test]
 fn a_new_partition_does_not_wait_for_a_preferred_leader_whose_disk_is_full() {
     simulate(|| {
         let cluster = cluster_on_small_disks();

@@ -22,6 +22,17 @@ impl RaftActor {
         !self.needs_rebuild && (leads || self.ticks.is_multiple_of(ELECTION_SLOWDOWN))
     }
 
+    /// Lets a group's only replica add members although its disk is full, so that the partition can move away. That
+    /// needs a state machine without the rejected entries. If the reserve is full too, this repeats once per election
+    /// timeout. Such a replica ticks only while members are to be added.
+    pub(super) fn rebuild_to_add_members(&mut self, context: &mut actix::Context<Self>) {
+        if self.needs_rebuild && self.ticks.is_multiple_of(self.plan.options.election_ticks as u64)
+        {
+            let result = self.rebuild_raft();
+            self.finish_handling(result, context);
+        }
+    }
+
     /// Responds to the appends that were accepted before the followers reported their full disks. They cannot commit
     /// until space is freed, and a forwarded one would hold up the responses for other partitions on its stream.
     pub(super) fn respond_if_majority_is_full(&mut self) {

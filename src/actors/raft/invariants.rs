@@ -47,7 +47,7 @@ impl RaftActor {
 
     /// Asserts that the disk has the state machine's state, unless a write is outstanding.
     pub(super) fn assert_state_is_persisted(&self) {
-        if !is_observed() || self.in_flight_append.is_some() || self.needs_rebuild {
+        if !is_observed() || self.in_flight_append.is_some() {
             return;
         }
         let Some(raft) = &self.raft else { return };

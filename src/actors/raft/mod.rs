@@ -294,8 +294,11 @@ impl RaftActor {
         Ok(())
     }
 
-    /// Executes all pending effects of the state machine.
+    /// Executes all pending effects of the state machine, unless it is ahead of the log and waits to be rebuilt.
     fn drive(&mut self) {
+        if self.needs_rebuild {
+            return;
+        }
         while let Some(effects) = self.raft.as_mut().and_then(PartitionRaft::step) {
             self.apply_effects(effects);
         }

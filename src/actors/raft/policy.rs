@@ -16,10 +16,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 impl RaftActor {
-    /// Returns the policy with its input, or `None` until the log is recovered.
+    /// Returns the policy with its input, or `None` until the log is recovered or the state machine is rebuilt.
     pub(super) fn policy_with_view(&mut self) -> Option<(&mut GroupPolicy, GroupView<'_>)> {
         let view = GroupView {
-            raft: self.raft.as_ref()?,
+            raft: self.raft.as_ref().filter(|_| !self.needs_rebuild)?,
             env: &*self.plan,
             tick: self.ticks,
             leads: self.published_role.role == Some(Role::Leader),

@@ -85,6 +85,7 @@ impl RaftActor {
             self.plan.leadership.note_starved(tick * election_ticks as u32 * STARVED_ELECTIONS);
         }
         self.ticks += 1;
+        self.rebuild_to_add_members(context);
         self.check_backlogs();
         self.run_policy(|policy, view| policy.transfers.hand_over_if_full(view));
         self.tick_raft();
