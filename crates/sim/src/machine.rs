@@ -187,6 +187,12 @@ impl Machine {
         with_kernel_mut(|kernel| kernel.machine(self).limited_links[other.number()] = link);
     }
 
+    /// Drops TCP packets of more than `bytes` from this machine to `other`, and tells the sender nothing. Each such
+    /// packet blocks its connection. `None` lifts the limit.
+    pub fn set_path_mtu(self, other: Self, bytes: Option<usize>) {
+        with_kernel_mut(|kernel| kernel.machine(self).path_mtus[other.number()] = bytes);
+    }
+
     /// Cuts or restores the link from this machine to `other`, in this direction only. While it is cut, TCP data is
     /// delayed and datagrams are lost.
     pub fn set_cut(self, other: Self, is_cut: bool) {

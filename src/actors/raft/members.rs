@@ -14,6 +14,7 @@ impl actix::Handler<PeerLost> for RaftActor {
     fn handle(&mut self, PeerLost { node }: PeerLost, context: &mut Self::Context) {
         let Some((policy, view)) = self.policy_with_view() else { return };
         policy.transfers.on_peer_lost(node);
+        policy.broken_links.on_peer_lost(&view, node);
         policy.idling.end_pause(&view);
         let must_wake = view.wakes_for_lost_peer(node);
         let candidates = view.candidates(node);

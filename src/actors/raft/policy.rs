@@ -11,7 +11,7 @@ use duramen_metadata::cluster::view::{ClusterSnapshot, NodeSelfReportedHealth};
 use duramen_metadata::cluster::zone_tolerance::VoterChange;
 use duramen_metadata::coverage_point;
 use duramen_model::NodeId;
-use slog::{debug, info};
+use slog::{debug, info, warn};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -76,11 +76,8 @@ impl RaftActor {
                 coverage_point!("sick.leader-hands-over", reason == TransferReason::UnhealthyNode);
                 raft.transfer(to);
             }
-            PolicyEffect::Resign => {
-                info!(
-                    self.env.logger(),
-                    "resigning, because the disk has stalled and leadership transfers have failed"
-                );
+            PolicyEffect::Resign(reason) => {
+                warn!(self.env.logger(), "resigning as leader"; "reason" => reason.as_str());
                 raft.resign();
             }
             PolicyEffect::Quiesce(notices) => {

@@ -94,6 +94,7 @@ impl RaftActor {
             self.publish_left_behind();
         }
         self.run_policy(|policy, view| policy.transfers.hand_over_if_sick(view));
+        self.run_policy(|policy, view| policy.broken_links.resign_if_stuck(view));
         self.drive();
         self.announce_commits();
         if self.ticks.is_multiple_of(RECONCILE_TICKS)
@@ -165,6 +166,10 @@ impl RaftActor {
     /// Returns whether this replica may tick. To limit concurrent elections on this node, a replica that is about to
     /// start an election stops ticking until it gets a permit.
     fn may_campaign(&mut self) -> bool {
+        if self.policy_with_view().is_some_and(|(policy, view)| policy.broken_links.abstains(&view))
+        {
+            return false;
+        }
         let timeout_ticks = 2 * self.plan.options.election_ticks as u64;
         self.election_permit
             .take_if(|(_, since)| self.ticks.saturating_sub(*since) > timeout_ticks);

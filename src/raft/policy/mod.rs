@@ -1,6 +1,7 @@
 //! The decisions that Raft leaves to its user: when a leader transfers leadership, when it changes its members, and
 //! when a group stops ticking. Each is a small state machine that reads a [`GroupView`] and returns effects.
 
+mod broken_links;
 mod idling;
 mod leader_losses;
 mod node_heartbeats;
@@ -26,7 +27,7 @@ pub enum PolicyEffect {
     Change(MembershipChange),
     Transfer(ReplicaId, TransferReason),
     /// Stop leading without a successor.
-    Resign,
+    Resign(ResignReason),
     /// Send these notices, which ask the followers to stop ticking too.
     Quiesce(Vec<PeerMessage>),
 }
@@ -50,12 +51,30 @@ impl TransferReason {
     }
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ResignReason {
+    StalledDisk,
+    BrokenLinks,
+}
+
+impl ResignReason {
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::StalledDisk => "the disk has stalled, and leadership transfers have failed",
+            Self::BrokenLinks => {
+                "connections to the followers break before entries arrive: check the network's MTU"
+            }
+        }
+    }
+}
+
 /// The state machines of one replica. Its methods handle the events that concern more than one of them.
 #[derive(Debug, Default)]
 pub struct GroupPolicy {
     pub transfers: transfers::Transfers,
     pub promotions: promotions::Promotions,
     pub idling: idling::IdleTracker,
+    pub broken_links: broken_links::BrokenLinks,
 }
 
 impl GroupPolicy {

@@ -5,7 +5,7 @@
 //! successor, and the old leader still sends a vote or an acknowledgement only after persisting it.
 
 use super::leader_losses::LeaderLosses;
-use super::{GroupView, PolicyEffect, TransferReason};
+use super::{GroupView, PolicyEffect, ResignReason, TransferReason};
 use duramen_model::{NodeId, PeerKind, PeerMessage, ReplicaId};
 
 /// The delay before leadership returns to the preferred leader once it is able to lead, in election timeouts. The delay
@@ -92,7 +92,7 @@ impl Transfers {
         self.next_attempt_tick = view.tick + ATTEMPT_ELECTIONS * view.election_ticks();
         let condition = view.env.own_condition();
         if self.attempts > ATTEMPTS_MAX && condition.is_disk_stalled {
-            return Some(PolicyEffect::Resign);
+            return Some(PolicyEffect::Resign(ResignReason::StalledDisk));
         }
         let has_committed_entries =
             view.followers().any(|it| it.replica == successor && it.matched >= view.raft.commit());

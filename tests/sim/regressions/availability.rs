@@ -1,11 +1,11 @@
 //! Regression scripts for lasting and partial faults.
 
 use super::{Regression, TOPIC, append, batch, expect_end, leader_of};
-use crate::cluster::{ANSWER_MAX, Cluster, connect};
+use crate::cluster::{ANSWER_MAX, Cluster, connect, rpc_address};
 use crate::counters::count_metrics;
 use crate::rights::{self, client_options};
 use crate::scenario::within;
-use duramen::wire::client::Target;
+use duramen::wire::client::{ClusterClient, ClusterOptions, Partitioning, ProducerOptions, Target};
 use duramen_sim::{Machine, SimulatedDiskFault};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -22,6 +22,12 @@ pub static ALL: &[Regression] = &[
         nodes: 0,
         seeds: 1..=1,
         script: |cluster, _| Box::pin(disk_stalls_under_the_audit_log(cluster)),
+    },
+    Regression {
+        name: "leader-behind-an-mtu-black-hole",
+        nodes: 0,
+        seeds: 1..=2,
+        script: |cluster, _| Box::pin(leader_behind_an_mtu_black_hole(cluster)),
     },
 ];
 
@@ -76,4 +82,31 @@ async fn disk_stalls_under_the_audit_log(cluster: &Cluster) {
         .await
         .unwrap();
     Machine::new(1).set_disk_stalled(false);
+}
+
+/// The leader's heartbeats arrive on each new connection, but its records never do. With a long election timeout, the
+/// followers do not time out between two connections.
+async fn leader_behind_an_mtu_black_hole(cluster: &Cluster) {
+    for _ in 0..3 {
+        cluster.add(|settings| settings.cluster.tick = Duration::from_secs(1));
+    }
+    cluster.until_whole().await;
+    cluster.create_topic(TOPIC, 1, &[]).await;
+    let leader = leader_of(cluster, TOPIC).await;
+    append(cluster, leader, 0, 10).await;
+    let addresses = [1, 2, 3].map(rpc_address);
+    let client = ClusterClient::connect(&addresses, ClusterOptions::default(), None).await.unwrap();
+    let options = ProducerOptions { deadline: Duration::from_secs(300), ..Default::default() };
+    let mut producer = client.producer(TOPIC, options);
+    let set_mtu = |bytes| {
+        for follower in cluster.nodes_except(&[leader]) {
+            Machine::new(leader).set_path_mtu(Machine::new(follower), bytes);
+        }
+    };
+    set_mtu(Some(1400));
+    let receipt = producer.send(Partitioning::Partition(0), batch(10_000)).await.unwrap();
+    let rule = "the followers take over from a leader whose records do not reach them";
+    within(Duration::from_secs(90), rule, receipt).await.unwrap();
+    set_mtu(None);
+    expect_end(cluster, leader, 0, 2).await;
 }

@@ -65,6 +65,8 @@ pub(crate) struct SimulatedMachineState {
     pub(crate) link_delays: [Duration; Machine::COUNT],
     /// The link from this machine to each other machine, if its bandwidth is limited.
     pub(crate) limited_links: [Option<net::LimitedLink>; Machine::COUNT],
+    /// The size of the largest TCP packet that reaches each other machine, if there is a limit.
+    pub(crate) path_mtus: [Option<usize>; Machine::COUNT],
 }
 
 impl SimulatedMachineState {

@@ -1,6 +1,7 @@
 //! Runs the policy of node 1 on a real Raft state machine. Its followers respond to heartbeats, but never stand for
 //! election, so every transfer fails. An election timeout has ten ticks.
 
+mod broken_links;
 mod idling;
 mod node_heartbeats;
 mod promotions;
@@ -121,7 +122,7 @@ impl Fixture {
                 match &effect {
                     PolicyEffect::Change(change) => self.raft.change(change).unwrap(),
                     PolicyEffect::Transfer(to, _) => self.raft.transfer(*to),
-                    PolicyEffect::Resign => self.raft.resign(),
+                    PolicyEffect::Resign(_) => self.raft.resign(),
                     PolicyEffect::Ping
                     | PolicyEffect::ConfirmTargets
                     | PolicyEffect::Quiesce(_) => {}
@@ -150,6 +151,7 @@ impl Fixture {
         let mut effects = policy.reconcile(&view, is_confirmed);
         effects.extend(policy.transfers.hand_over_if_full(&view));
         effects.extend(policy.transfers.hand_over_if_sick(&view));
+        effects.extend(policy.broken_links.resign_if_stuck(&view));
         effects.extend(policy.quiesce_if_idle(&view, has_work));
         effects
     }

@@ -1,6 +1,7 @@
 use super::*;
 use crate::raft::PolicyEffect::{Ping, Resign, Transfer};
 use crate::raft::TransferReason::{FullDisk, Placement, UnhealthyNode};
+use crate::raft::policy::ResignReason::StalledDisk;
 use std::time::Duration;
 
 fn transfers_to_two(reason: TransferReason, ticks: &[u64]) -> Vec<(u64, PolicyEffect)> {
@@ -68,7 +69,7 @@ fn a_leader_that_is_to_be_removed_hands_over_without_a_delay() {
 #[test]
 fn a_sick_leader_whose_transfers_keep_failing_resigns_only_if_its_disk_has_stalled() {
     for (condition, fourth) in
-        [(stalled_disk(), Resign), (slow_disk(), Transfer(replica(2), UnhealthyNode))]
+        [(stalled_disk(), Resign(StalledDisk)), (slow_disk(), Transfer(replica(2), UnhealthyNode))]
     {
         let mut leader = Fixture::leader(&[1, 2, 3]);
         leader.env.conditions.insert(1, condition);

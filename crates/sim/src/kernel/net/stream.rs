@@ -231,7 +231,10 @@ impl Kernel {
         // A connection that is not established yet needs the link to work in both directions for its handshake.
         let is_open = self.reaches(near, far) && (peer.is_some() || self.reaches(far, near));
         let is_open = is_open && !self.net[id].stream.is_held;
-        while let Some(&(at, _)) = self.net[id].stream.outbox.front() {
+        let mtu = self.machines[near.number()].path_mtus[far.number()].unwrap_or(usize::MAX);
+        while let Some(&(at, ref packet)) = self.net[id].stream.outbox.front() {
+            let is_too_large = matches!(packet, SimulatedTcpPacket::Data(it) if it.len() > mtu);
+            let is_open = is_open && !is_too_large;
             if at > self.timeline.now || !is_open {
                 let at = if is_open { at } else { self.timeline.now + RETRANSMISSION_INTERVAL };
                 return self.schedule_network_event(at, NetworkEvent::Deliver(id));
