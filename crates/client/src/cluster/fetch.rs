@@ -41,8 +41,9 @@ pub struct ClusterChunks {
     options: FetchOptions,
     /// The topic id, or 0 if it is not known yet.
     topic_id: u32,
-    /// Whether the read starts at the log end or counts back from it. Only a leader knows the log end for certain.
-    is_near_end: bool,
+    /// Whether the first request goes to the leader, which alone knows the log's bounds for certain. That holds for a
+    /// read that starts at the log end or counts back from it, and for a mere lookup of an offset.
+    starts_at_leader: bool,
     /// Whether a replica has confirmed that the next offset to read exists.
     is_located: bool,
     /// The latest result of counting the last N records, while that count needs further requests.
@@ -104,7 +105,8 @@ impl ClusterChunks {
             follow: false,
             consistency: Consistency::Committed,
         };
-        let mut chunks = Self::new(cluster, target, options, retry_timeout);
+        let mut chunks =
+            Self { starts_at_leader: true, ..Self::new(cluster, target, options, retry_timeout) };
         match chunks.locate().await? {
             Some(offset) => Ok(offset),
             None => Ok(chunks.locate_as(position, Consistency::Committed).await?.offset),
@@ -124,7 +126,7 @@ impl ClusterChunks {
             target: target.clone(),
             options,
             topic_id: 0,
-            is_near_end: matches!(options.position, Position::End | Position::BeforeEnd(_)),
+            starts_at_leader: matches!(options.position, Position::End | Position::BeforeEnd(_)),
             is_located: false,
             unfinished_count: None,
             selection: FetchFilter::default(),
@@ -261,6 +263,7 @@ impl ClusterChunks {
         if consistency != Consistency::Linearizable
             || !matches!(tokio::time::timeout(PROBE_TIMEOUT, probe).await, Ok(Ok(_)))
         {
+            self.cluster.record_timeout(&address);
             return unresponsive_node_error(&address);
         }
         ClientError::Refused(Refusal {
@@ -446,10 +449,14 @@ impl ClusterChunks {
         if self.cluster.routes().replicas(&self.target).is_empty() || self.failed_attempts > 0 {
             self.cluster.refresh().await;
         }
-        let replicas = self.cluster.routes().replicas(&self.target);
+        let mut replicas = self.cluster.routes().replicas(&self.target);
         let leader = self.cluster.routes().leader(&self.target);
+        if self.failed_attempts == 0 && leader.is_some() {
+            let is_leader = |address: &String| Some(address) == leader.as_ref();
+            replicas.retain(|it| is_leader(it) || !self.cluster.has_timed_out_recently(it));
+        }
         let followers = replicas.len() - usize::from(leader.is_some() && !replicas.is_empty());
-        let wants_leader = self.is_near_end && self.next.is_none();
+        let wants_leader = self.starts_at_leader && self.next.is_none();
         let is_leaders_turn = wants_leader || self.failed_attempts as usize >= followers;
         match (leader, replicas.get(self.next_follower % followers.max(1))) {
             (Some(leader), _) if is_leaders_turn && self.failed_attempts.is_multiple_of(2) => {

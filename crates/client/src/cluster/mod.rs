@@ -45,6 +45,8 @@ const CONNECTIONS_MAX: usize = 1024;
 const METADATA_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for each node when several are queried and a partial result is acceptable.
 const PER_NODE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long reads avoid a node after a timeout.
+const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A client of a cluster. Clones share the connections and the cached metadata.
 #[derive(Debug, Clone)]
@@ -102,8 +104,8 @@ struct NodeConnectionState {
     tls_rejection: Option<TlsRejection>,
     /// The time at which the client last dropped its connection to this node.
     lost_at: Option<Duration>,
-    /// The time at which the node last failed to say in time where a partition ends.
-    end_lookup_timed_out_at: Option<Duration>,
+    /// The time of the last timeout of a connection attempt or a read.
+    timed_out_at: Option<Duration>,
 }
 
 /// A node to send appends to.
@@ -525,7 +527,7 @@ impl ClusterClient {
                 client: None,
                 tls_rejection: None,
                 lost_at: None,
-                end_lookup_timed_out_at: None,
+                timed_out_at: None,
             });
             (node.breaker.clone(), node.client.clone())
         };
@@ -536,6 +538,7 @@ impl ClusterClient {
             address: address.into(),
             source: Box::new(open),
         })?;
+        let started_at = self.now();
         match Client::connect(address, self.0.options.client.clone()).await {
             Ok(client) => {
                 permit.succeeded();
@@ -550,6 +553,9 @@ impl ClusterClient {
             }
             Err(error) => {
                 permit.failed();
+                if self.now() >= started_at + self.0.options.client.connect_timeout {
+                    self.record_timeout(address);
+                }
                 self.record_tls_rejection(&error);
                 Err(error)
             }
@@ -572,6 +578,18 @@ impl ClusterClient {
             node.client = None;
             node.lost_at = Some(self.now());
         }
+    }
+
+    /// Makes reads avoid a node for a while. Otherwise, it would delay the read of each of its partitions.
+    fn record_timeout(&self, address: &str) {
+        if let Some(node) = self.nodes().get_mut(address) {
+            node.timed_out_at = Some(self.now());
+        }
+    }
+
+    fn has_timed_out_recently(&self, address: &str) -> bool {
+        let timed_out_at = self.nodes().get(address).and_then(|node| node.timed_out_at);
+        timed_out_at.is_some_and(|at| self.now().saturating_sub(at) < PAUSE_AFTER_TIMEOUT)
     }
 
     /// Drops the connection that `error` shows to be broken. Other errors are ignored.

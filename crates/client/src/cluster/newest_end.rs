@@ -9,8 +9,6 @@ use std::time::Duration;
 
 /// The maximum time to wait for a replica. A read must also work while some are down.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a node is not asked again after a timeout. Otherwise, it would delay the read of each of its partitions.
-const PAUSE_AFTER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The end of a partition's readable records at one replica.
 #[derive(Debug)]
@@ -54,8 +52,7 @@ impl ClusterClient {
         target: &Target,
         timeout: Duration,
     ) -> Option<ReplicaEnd> {
-        let timed_out_at = self.nodes().get(address).and_then(|node| node.end_lookup_timed_out_at);
-        if timed_out_at.is_some_and(|at| self.now().saturating_sub(at) < PAUSE_AFTER_TIMEOUT) {
+        if self.has_timed_out_recently(address) {
             return None;
         }
         let lookup = async {
@@ -64,9 +61,7 @@ impl ClusterClient {
         };
         let Ok(end) = tokio::time::timeout(timeout, lookup).await else {
             self.drop_connection(address);
-            if let Some(node) = self.nodes().get_mut(address) {
-                node.end_lookup_timed_out_at = Some(self.now());
-            }
+            self.record_timeout(address);
             return None;
         };
         let located = end.inspect_err(|error| self.drop_connection_after(error)).ok()?;

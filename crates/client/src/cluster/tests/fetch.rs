@@ -67,6 +67,25 @@ async fn reads_go_to_followers_in_turn() {
 }
 
 #[tokio::test]
+async fn a_hung_follower_delays_only_one_read_and_no_lookup() {
+    let world = filled(3).await;
+    let cluster = world.client(&[1]).await;
+    world.stop(2);
+    let hung = std::net::TcpListener::bind(world.address(2)).unwrap();
+    hung.set_nonblocking(true).unwrap();
+    let count_connections = || hung.incoming().map_while(Result::ok).count();
+    for _ in 0..4 {
+        cluster.offset_of(&log(), Position::Start, RETRY_TIMEOUT).await.unwrap();
+    }
+    assert_eq!(count_connections(), 0);
+    for _ in 0..6 {
+        let mut chunks = cluster.fetch(&log(), OPTIONS, RETRY_TIMEOUT).await.unwrap();
+        assert_eq!(read_all(&mut chunks).await.unwrap(), all(3));
+    }
+    assert_eq!(count_connections(), 1);
+}
+
+#[tokio::test]
 async fn a_follower_that_lacks_records_is_not_read() {
     for lag in [2, 5] {
         let world = filled(5).await;

@@ -394,6 +394,7 @@ impl Log for ScriptedClusterNode {
         state.lookups.push(self.node);
         let high_watermark = state.log_at(self.node).1;
         let base_offset = match request.position {
+            Some(pb::fetch_request::Position::Start(_)) => 0,
             Some(pb::fetch_request::Position::End(_)) => high_watermark,
             Some(pb::fetch_request::Position::BeforeEnd(count)) => state.end() - count,
             other => return Err(Status::unimplemented(format!("{other:?} is not in the script"))),
