@@ -1,7 +1,8 @@
 {{/*
 A hook that runs commands of duramen as the client `admin`. The image has no shell, so each command is a container,
 and all but the last are init containers. Takes a dict with root, name, hook and commands. With a `weight`, the
-job runs after those without.
+job runs after those without. An `input` is a value that the commands read. Its checksum makes `kubectl apply` fail when
+it changes, instead of silently keeping the finished job.
 
 Argo CD renders every sync as an installation, and runs pre-upgrade hooks even before the first. The release's ConfigMap
 does not exist yet then, and the commands do nothing.
@@ -21,6 +22,11 @@ metadata:
 spec:
   backoffLimit: 3
   template:
+    {{- with .input }}
+    metadata:
+      annotations:
+        checksum/input: {{ toJson . | sha256sum }}
+    {{- end }}
     spec:
       restartPolicy: Never
       {{- include "duramen.pod" .root | nindent 6 }}

@@ -26,5 +26,5 @@ A rollback does not wait: it is how an upgrade that broke a pod is undone.
 {{- $commands := list $healthy (list "acl" "load" "/config/policy.csv") (list "acl" "on") }}
 {{- $hook := "post-install,post-upgrade,post-rollback" }}
 ---
-{{ include "duramen.job" (dict "root" . "name" "access" "hook" $hook "commands" $commands) }}
+{{ include "duramen.job" (dict "root" . "name" "access" "hook" $hook "commands" $commands "input" .Values.access.policy) }}
 {{- end }}

@@ -1,6 +1,7 @@
 {{- /*
 Invalid settings must not reach the ConfigMap: the first upgraded pod would stay down, and so would any other that
-restarts. The job needs no object of the release, because Argo CD runs it before the installation too.
+restarts. The job needs no object of the release, because Argo CD runs it before the installation too. It runs
+first, so that an upgrade that fails here has decommissioned no node.
 */}}
 {{- if or .Release.IsUpgrade .Values.leaveBeforeScaleIn }}
 apiVersion: batch/v1
@@ -10,7 +11,7 @@ metadata:
   labels: {{- include "duramen.labels" . | nindent 4 }}
   annotations:
     helm.sh/hook: pre-upgrade
-    helm.sh/hook-weight: "2"
+    helm.sh/hook-weight: "-1"
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
   backoffLimit: 0
