@@ -1,6 +1,7 @@
 //! `duramen acl`: shows and changes a cluster's access control policy through `duramen.v1.Admin`.
 
 use crate::support::admin::ClusterCommonArgs;
+use crate::support::hook::UpgradeHookArgs;
 use crate::{Failure, FailureClass, block_on};
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1::change_access_request::Change;
@@ -102,6 +103,8 @@ struct AclLoadArgs {
     /// The policy file.
     #[arg(value_parser = crate::support::path::path())]
     file: PathBuf,
+    #[command(flatten)]
+    hook: UpgradeHookArgs,
     #[command(flatten)]
     common: ClusterCommonArgs,
 }
@@ -248,7 +251,8 @@ pub fn run(args: AclArgs) -> Result<(), Failure> {
             let removed = policy(&line)?;
             change_and_warn(&line.common, Change::Remove(removed.to_string()), &removed)
         }
-        AclCommand::Load(AclLoadArgs { file, common }) => load(&file, &common),
+        AclCommand::Load(AclLoadArgs { hook, .. }) if hook.is_skipped() => Ok(()),
+        AclCommand::Load(AclLoadArgs { file, common, .. }) => load(&file, &common),
         AclCommand::On(args) => switch_on(&args),
         AclCommand::Off(AclCommonArgs { common }) => change(&common, Change::Switch(false)),
         AclCommand::Test(case) => {

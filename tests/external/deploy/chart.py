@@ -154,6 +154,19 @@ def check_access() -> None:
         assert curl("shop", "-d", service, "-w", "%{http_code}", url).endswith("403")
 
 
+def check_first_policy() -> None:
+    """A permitted client is never denied while an upgrade turns access control on. Needs the step `access`."""
+    roll_out("--set-json=access.policy=[]")
+    run(DURAMEN, "acl", "off")
+    run(DURAMEN, "acl", "remove", "shop", "orders", "produce")
+    values = f"--values={Path(__file__).parent}/everything.yaml"
+    upgrade = start("upgrade", DEPLOY / "ci/rollout", NAMESPACE, IMAGE, "latest", values)
+    while upgrade.poll() is None:
+        run(DURAMEN, "produce", "orders", "x", "--tls-dir=shop")
+    assert upgrade.returncode == 0
+    assert not succeeds(DURAMEN, "produce", "log", "x", "--tls-dir=shop")
+
+
 def check_listeners() -> None:
     """Kafka's clients get the names that belong to the port by which they came, and records pass between the two."""
     inside, outside = f"{SERVICE}:9092", "duramen-0.log.example:9094"
@@ -283,6 +296,7 @@ def main() -> None:
     if HAS_TLS:
         steps |= {
             "access": check_access,
+            "first-policy": check_first_policy,
             "listeners": check_listeners,
             "admin-commands": check_admin_commands,
             "certificates": check_certificates,

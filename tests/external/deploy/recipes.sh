@@ -43,8 +43,11 @@ renders 'name: log-duramen-health' --is-upgrade --set leaveBeforeScaleIn=false,h
 renders 'hook-weight: "1"' --is-upgrade || fail "a dead node could not leave before the wait for a healthy cluster"
 renders 'config, check' --is-upgrade --set leaveBeforeScaleIn=false || fail "invalid settings would reach the pods"
 renders 'hook-weight: "-1"' --is-upgrade || fail "nodes would leave before the settings are checked"
-renders "checksum/input: $(printf '["x"]' | sha256sum | cut -c-64)" --set 'tls.enabled=true,access.policy={x}' ||
+with_policy=(--set 'tls.enabled=true,access.policy={x}')
+renders "checksum.:.$(printf 'p, admin, *, *\nx' | sha256sum | cut -c-64)" "${with_policy[@]}" ||
   fail "kubectl apply would silently keep an old policy"
+renders 'name: log-duramen-policy' --is-upgrade "${with_policy[@]}" || fail "pods would enforce a policy before it is loaded"
+! renders pre-upgrade --set leaveBeforeScaleIn=false "${with_policy[@]}" || fail "Argo CD would load a policy too early"
 ! renders pre-upgrade --set leaveBeforeScaleIn=false || fail "Argo CD would run a job before the first node exists"
 ! renders CronJob --set backup=null,store=null || fail "backups are scheduled by default"
 for text in 'concurrencyPolicy: Forbid' '--keep=14$' 'absent(duramen_backup_age_seconds' 'DURAMEN_ALERTS_BACKUP_AGE_MAX.*26h' 'service=.*-nodes.*no_majority' 'DURAMEN_STORE_URL'; do

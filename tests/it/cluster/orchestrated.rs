@@ -169,7 +169,8 @@ fn a_replacement_has_not_caught_up_until_it_holds_the_lost_replicas() {
 #[test]
 fn the_upgrade_hooks_do_nothing_only_before_the_first_installation() {
     let directory = tempfile::tempdir().unwrap();
-    for command in [&["node", "keep", "n1"][..], &["cluster", "health"]] {
+    for command in [&["node", "keep", "n1"][..], &["cluster", "health"], &["acl", "load", "a.csv"]]
+    {
         for (marker, is_skipped) in [("missing", true), (".", false)] {
             let marker = directory.path().join(marker);
             // Without certificates in this directory, a command that runs fails before it connects.

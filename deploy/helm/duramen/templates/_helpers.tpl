@@ -117,3 +117,17 @@ volumeMounts:
   - {name: tls, mountPath: /secrets, readOnly: true}
   - {name: own-tls, mountPath: /tls}
 {{- end }}
+
+{{/* The lines of access.policy, and those that the chart's own clients need. */}}
+{{- define "duramen.policy" -}}
+p, admin, *, *
+{{- if .Values.serviceMonitor.enabled }}
+p, metrics, *, observe
+{{- end }}
+{{- if (.Values.backup).ownCertificate }}
+p, backup, _backups, admin
+p, backup, *, consume
+p, backup, *, observe
+{{- end }}
+{{ join "\n" .Values.access.policy }}
+{{- end }}

@@ -1,8 +1,8 @@
 {{/*
 A hook that runs commands of duramen as the client `admin`. The image has no shell, so each command is a container,
 and all but the last are init containers. Takes a dict with root, name, hook and commands. With a `weight`, the
-job runs after those without. An `input` is a value that the commands read. Its checksum makes `kubectl apply` fail when
-it changes, instead of silently keeping the finished job.
+job runs after those without. A `policy` is mounted as /policy/policy.csv, for a job that runs before the ConfigMap has it.
+A `checksum` makes `kubectl apply` fail when it changes, instead of silently keeping the finished job.
 
 Argo CD renders every sync as an installation, and runs pre-upgrade hooks even before the first. The release's ConfigMap
 does not exist yet then, and the commands do nothing.
@@ -22,10 +22,9 @@ metadata:
 spec:
   backoffLimit: 3
   template:
-    {{- with .input }}
+    {{- with pick . "checksum" "policy" }}
     metadata:
-      annotations:
-        checksum/input: {{ toJson . | sha256sum }}
+      annotations: {{ toJson . }}
     {{- end }}
     spec:
       restartPolicy: Never
@@ -52,12 +51,21 @@ spec:
             {{- end }}
           volumeMounts:
             - {name: config, mountPath: /config, readOnly: true}
+            {{- if $.policy }}
+            - {name: policy, mountPath: /policy, readOnly: true}
+            {{- end }}
             {{- if $.root.Values.tls.enabled }}
             - {name: tls, mountPath: /tls, readOnly: true}
             {{- end }}
       {{- end }}
       volumes:
         - {name: config, configMap: {name: {{ $name }}, optional: true}}
+        {{- if .policy }}
+        - name: policy
+          downwardAPI:
+            items:
+              - {path: policy.csv, fieldRef: {fieldPath: "metadata.annotations['policy']"}}
+        {{- end }}
         {{- if .root.Values.tls.enabled }}
         {{- include "duramen.clientVolume" (list .root "admin") | nindent 8 }}
             optional: {{ $mayPrecedeInstall }}

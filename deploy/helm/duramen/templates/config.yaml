@@ -6,21 +6,12 @@ metadata:
   labels: {{- include "duramen.labels" . | nindent 4 }}
 data:
   node.yaml: {{ toYaml .Values.settings | quote }}
-  {{- with .Values.access.policy }}
-  {{- if not $.Values.tls.enabled }}
+  {{- if .Values.access.policy }}
+  {{- if not .Values.tls.enabled }}
   {{- fail "access.policy needs tls.enabled: clients prove their names by certificates" }}
   {{- end }}
   policy.csv: |
-    p, admin, *, *
-    {{- if $.Values.serviceMonitor.enabled }}
-    p, metrics, *, observe
-    {{- end }}
-    {{- if ($.Values.backup).ownCertificate }}
-    p, backup, _backups, admin
-    p, backup, *, consume
-    p, backup, *, observe
-    {{- end }}
-    {{- join "\n" . | nindent 4 }}
+    {{- include "duramen.policy" . | nindent 4 }}
   {{- end }}
 {{- if not .Values.gossip.existingSecret }}
 {{- $existing := lookup "v1" "Secret" .Release.Namespace (printf "%s-gossip" $name) }}

@@ -23,8 +23,19 @@ A rollback does not wait: it is how an upgrade that broke a pod is undone.
 {{- end }}
 
 {{- if .Values.access.policy }}
+{{- $policy := include "duramen.policy" . }}
+{{- /*
+Pods enforce the cluster's ACLs from their first start with a policy, so those ACLs must be there before the first pod
+is replaced. Argo CD cannot look up whether this policy is the first, and always runs the job.
+*/}}
+{{- $config := lookup "v1" "ConfigMap" .Release.Namespace (include "duramen.name" .) }}
+{{- if and (not (dig "data" "policy.csv" "" $config)) (or .Release.IsUpgrade .Values.leaveBeforeScaleIn) }}
+{{- $load := list (list "acl" "load" "/policy/policy.csv") }}
+---
+{{ include "duramen.job" (dict "root" . "name" "policy" "hook" "pre-upgrade" "weight" 2 "commands" $load "policy" $policy) }}
+{{- end }}
 {{- $commands := list $healthy (list "acl" "load" "/config/policy.csv") (list "acl" "on") }}
 {{- $hook := "post-install,post-upgrade,post-rollback" }}
 ---
-{{ include "duramen.job" (dict "root" . "name" "access" "hook" $hook "commands" $commands "input" .Values.access.policy) }}
+{{ include "duramen.job" (dict "root" . "name" "access" "hook" $hook "commands" $commands "checksum" (sha256sum $policy)) }}
 {{- end }}
