@@ -67,6 +67,30 @@ fn certificates_keys_and_lists_that_a_start_would_refuse_are_refused() {
 }
 
 #[test]
+fn a_service_does_not_start_empty_if_its_settings_name_moved_data() {
+    let directory = tempfile::tempdir().unwrap();
+    let [state, moved, config] =
+        ["state", "moved", "node.toml"].map(|it| directory.path().join(it));
+    fs::write(&config, format!("data_dir = '{}'\n", moved.display())).unwrap();
+    let flags = ["--config", config.to_str().unwrap()];
+    let as_service = |more: &[&str]| {
+        serve(&state, &flags).args(more).env("STATE_DIRECTORY", &state).output().unwrap()
+    };
+    assert!(as_service(&["--dry-run"]).status.success(), "neither directory has data");
+
+    drop(Binary::start(&moved));
+    for more in [&["--dry-run"][..], &[]] {
+        let refused = as_service(more);
+        assert_eq!(refused.status.code(), Some(78));
+        assert!(failure(&refused).contains("moved has a node's data"), "{refused:?}");
+    }
+    assert!(dry_run(&state, &flags).status.success(), "outside systemd, the flag wins");
+
+    drop(Binary::start(&state));
+    assert!(as_service(&["--dry-run"]).status.success(), "a service with data keeps starting");
+}
+
+#[test]
 fn files_that_a_node_would_start_without_and_deny_are_a_failure() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name).display().to_string();

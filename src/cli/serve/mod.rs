@@ -4,6 +4,7 @@ pub(super) mod failure;
 mod flags;
 mod greeting;
 mod joining;
+mod moved_data;
 mod reload;
 mod running;
 mod temporary;
@@ -160,6 +161,7 @@ pub(super) fn run_as(args: ServeArgs, mirror: Option<MirrorPlan>) -> Result<(), 
     };
     let mut loaded = sources.merge_and_validate()?;
     loaded.warnings.extend(ignored);
+    moved_data::check(&sources, &loaded.settings.data_dir)?;
     if args.dry_run {
         return dry_run(&loaded);
     }
