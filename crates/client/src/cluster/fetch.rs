@@ -42,14 +42,14 @@ pub struct ClusterChunks {
     /// The topic id, or 0 if it is not known yet.
     topic_id: u32,
     /// Whether the first request goes to the leader, which alone knows the log's bounds for certain. That holds for a
-    /// read that starts at the log end or counts back from it, and for a mere lookup of an offset.
+    /// read whose start depends on the newest records, and for a mere lookup of an offset.
     starts_at_leader: bool,
     /// Whether a replica has confirmed that the next offset to read exists.
     is_located: bool,
     /// The latest result of counting the last N records, while that count needs further requests.
     unfinished_count: Option<ResolvedStartOffset>,
     selection: FetchFilter,
-    /// The partition's end when the read began. A replica that has not reached it would end the read too early.
+    /// The partition's end when the read began. A replica that has not reached it would start or end the read too early.
     required_end: Option<ReplicaEnd>,
     /// Whether the read was opened successfully at least once.
     has_begun: bool,
@@ -83,8 +83,10 @@ impl ClusterChunks {
     ) -> Result<Self, ClientError> {
         let mut opened = Self { selection, ..Self::new(cluster, target, options, retry_timeout) };
         opened.locate().await?;
-        if opened.may_end_early() && opened.required_end.is_none() {
-            opened.required_end = opened.cluster.newest_end(target, retry_timeout / 2).await;
+        if opened.options.follow {
+            opened.required_end = None;
+        } else if opened.required_end.is_none() {
+            opened.require_newest_end().await;
         }
         opened.ensure_open().await?;
         opened.has_begun = true;
@@ -126,7 +128,7 @@ impl ClusterChunks {
             target: target.clone(),
             options,
             topic_id: 0,
-            starts_at_leader: matches!(options.position, Position::End | Position::BeforeEnd(_)),
+            starts_at_leader: !matches!(options.position, Position::Start | Position::Offset(_)),
             is_located: false,
             unfinished_count: None,
             selection: FetchFilter::default(),
@@ -170,7 +172,10 @@ impl ClusterChunks {
         }
         let mut located = match self.locate_newest(position).await {
             Some(located) => located,
-            None => self.locate_as(position, self.options.consistency).await?,
+            None => {
+                self.require_newest_end().await;
+                self.locate_as(position, self.options.consistency).await?
+            }
         };
         while located.remaining_count.is_some() {
             self.unfinished_count = Some(located);
@@ -206,7 +211,7 @@ impl ClusterChunks {
         let response = tokio::time::timeout(time, located).await.ok().flatten();
         self.failed_attempts = 0;
         let (address, located) = response?;
-        self.required_end = self.may_end_early().then(|| ReplicaEnd::new(&address, located));
+        self.required_end = self.may_be_stale().then(|| ReplicaEnd::new(&address, located));
         Some(located)
     }
 
@@ -233,7 +238,7 @@ impl ClusterChunks {
         position: Position,
         consistency: Consistency,
     ) -> Result<(String, ResolvedStartOffset), ClientError> {
-        let client = self.replica().await?;
+        let client = self.replica_with_all_records().await?;
         let address = client.address().to_owned();
         Ok((address, self.request_offset_at(client, position, consistency).await?))
     }
@@ -391,12 +396,18 @@ impl ClusterChunks {
         Ok((address, chunks))
     }
 
-    /// Returns whether this read could end at a follower that is behind. A follower that is quarantined, cut off or
+    /// Returns whether a replica that is behind could serve this read. A replica that is quarantined, cut off or
     /// catching up can lack any number of records.
-    fn may_end_early(&self) -> bool {
-        !self.options.follow
-            && self.options.consistency == Consistency::Committed
+    fn may_be_stale(&self) -> bool {
+        self.options.consistency == Consistency::Committed
             && self.cluster.routes().replicas(&self.target).len() > 1
+    }
+
+    /// Restricts the read to the replicas that have reached the partition's current end.
+    async fn require_newest_end(&mut self) {
+        if self.may_be_stale() {
+            self.required_end = self.cluster.newest_end(&self.target, self.retry_timeout / 2).await;
+        }
     }
 
     /// Like [`Self::replica`], but fails for a replica that has not reached `required_end`.
@@ -444,7 +455,7 @@ impl ClusterChunks {
     }
 
     /// Chooses a replica to read from, and connects to it. The followers are tried in turn, and then the leader. A read
-    /// that starts near the log end goes straight to the leader, which has the newest records.
+    /// with `starts_at_leader` goes straight to the leader.
     async fn replica(&mut self) -> Result<Client, ClientError> {
         if self.cluster.routes().replicas(&self.target).is_empty() || self.failed_attempts > 0 {
             self.cluster.refresh().await;

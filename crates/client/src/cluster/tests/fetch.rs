@@ -3,6 +3,7 @@
 use super::super::stamp::tests::batch;
 use super::*;
 use crate::{Consistency, FetchOptions, Position};
+use duramen_model::Timestamp;
 
 const OPTIONS: FetchOptions = FetchOptions {
     position: Position::Start,
@@ -110,6 +111,23 @@ async fn the_leader_is_asked_once_for_the_end() {
         assert_eq!(read_all(&mut chunks).await.unwrap().len(), batches);
         let at_leader = world.lock().lookups.iter().filter(|node| **node == 1).count();
         assert_eq!(at_leader, 1, "{position:?}");
+    }
+}
+
+#[tokio::test]
+async fn no_follower_that_lacks_records_resolves_the_start() {
+    for position in [Position::BeforeEnd(2), Position::Time(Timestamp(8))] {
+        for current in [2, 3] {
+            let world = filled(5).await;
+            let cluster = world.client(&[2]).await;
+            world.stop(1);
+            world.lock().lag = 2;
+            world.lock().current_follower = Some(current);
+            world.lock().rejects_linearizable_reads = true;
+            let options = FetchOptions { position, ..OPTIONS };
+            let mut chunks = cluster.fetch(&log(), options, RETRY_TIMEOUT).await.unwrap();
+            assert_eq!(read_all(&mut chunks).await.unwrap(), [8], "{position:?}");
+        }
     }
 }
 

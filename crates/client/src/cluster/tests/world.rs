@@ -59,6 +59,7 @@ pub struct ScriptedClusterState {
     pub reads: Vec<(u32, u64)>,
     /// The node of each request that resolves a position.
     pub lookups: Vec<u32>,
+    pub rejects_linearizable_reads: bool,
     /// The number of batches by which a follower lags behind.
     pub lag: usize,
     /// A follower that does not lag.
@@ -392,11 +393,18 @@ impl Log for ScriptedClusterNode {
         let request = request.into_inner();
         state.check_topic(&request)?;
         state.lookups.push(self.node);
+        if state.rejects_linearizable_reads
+            && request.consistency() == pb::Consistency::Linearizable
+        {
+            return Err(Status::unavailable("a transaction is open"));
+        }
         let high_watermark = state.log_at(self.node).1;
         let base_offset = match request.position {
             Some(pb::fetch_request::Position::Start(_)) => 0,
             Some(pb::fetch_request::Position::End(_)) => high_watermark,
-            Some(pb::fetch_request::Position::BeforeEnd(count)) => state.end() - count,
+            Some(pb::fetch_request::Position::BeforeEnd(count)) => high_watermark - count,
+            // A record's timestamp is its offset.
+            Some(pb::fetch_request::Position::TimestampMs(at)) => high_watermark.min(at as u64),
             other => return Err(Status::unimplemented(format!("{other:?} is not in the script"))),
         };
         let topic_id = state.topic_id;
