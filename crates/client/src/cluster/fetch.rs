@@ -85,8 +85,8 @@ impl ClusterChunks {
         opened.locate().await?;
         if opened.options.follow {
             opened.required_end = None;
-        } else if opened.required_end.is_none() {
-            opened.require_newest_end().await;
+        } else if opened.required_end.is_none() && opened.may_be_stale() {
+            opened.required_end = opened.cluster.newest_end(target, retry_timeout / 2).await;
         }
         opened.ensure_open().await?;
         opened.has_begun = true;
@@ -173,7 +173,10 @@ impl ClusterChunks {
         let mut located = match self.locate_newest(position).await {
             Some(located) => located,
             None => {
-                self.require_newest_end().await;
+                if self.may_be_stale() {
+                    let time_max = self.retry_timeout / 2;
+                    self.required_end = self.cluster.highest_end(&self.target, time_max).await;
+                }
                 self.locate_as(position, self.options.consistency).await?
             }
         };
@@ -401,13 +404,6 @@ impl ClusterChunks {
     fn may_be_stale(&self) -> bool {
         self.options.consistency == Consistency::Committed
             && self.cluster.routes().replicas(&self.target).len() > 1
-    }
-
-    /// Restricts the read to the replicas that have reached the partition's current end.
-    async fn require_newest_end(&mut self) {
-        if self.may_be_stale() {
-            self.required_end = self.cluster.newest_end(&self.target, self.retry_timeout / 2).await;
-        }
     }
 
     /// Like [`Self::replica`], but fails for a replica that has not reached `required_end`.

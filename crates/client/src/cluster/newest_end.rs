@@ -33,16 +33,24 @@ impl ClusterClient {
         target: &Target,
         time_max: Duration,
     ) -> Option<ReplicaEnd> {
-        let timeout = TIMEOUT.min(time_max / 2);
         let leader = self.routes().leader(target);
         if let Some(leader) = &leader
-            && let Some(end) = self.end_at(leader, target, timeout).await
+            && let Some(end) = self.end_at(leader, target, TIMEOUT.min(time_max / 2)).await
         {
             return Some(end);
         }
+        self.highest_end(target, time_max).await
+    }
+
+    /// Asks all replicas for their end, and returns the highest. This does not trust a leader that may be deposed.
+    pub(super) async fn highest_end(
+        &self,
+        target: &Target,
+        time_max: Duration,
+    ) -> Option<ReplicaEnd> {
+        let timeout = TIMEOUT.min(time_max / 2);
         let replicas = self.routes().replicas(target);
-        let others = replicas.iter().filter(|address| Some(*address) != leader.as_ref());
-        let ends = join_all(others.map(|address| self.end_at(address, target, timeout))).await;
+        let ends = join_all(replicas.iter().map(|it| self.end_at(it, target, timeout))).await;
         ends.into_iter().flatten().max_by_key(|end| end.offset)
     }
 

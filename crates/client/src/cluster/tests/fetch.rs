@@ -115,12 +115,12 @@ async fn the_leader_is_asked_once_for_the_end() {
 }
 
 #[tokio::test]
-async fn no_follower_that_lacks_records_resolves_the_start() {
+async fn no_replica_that_lacks_records_resolves_the_start() {
     for position in [Position::BeforeEnd(2), Position::Time(Timestamp(8))] {
         for current in [2, 3] {
             let world = filled(5).await;
             let cluster = world.client(&[2]).await;
-            world.stop(1);
+            world.lock().is_leader_deposed = true;
             world.lock().lag = 2;
             world.lock().current_follower = Some(current);
             world.lock().rejects_linearizable_reads = true;

@@ -60,6 +60,8 @@ pub struct ScriptedClusterState {
     /// The node of each request that resolves a position.
     pub lookups: Vec<u32>,
     pub rejects_linearizable_reads: bool,
+    /// Whether the node that all name as the leader lags too.
+    pub is_leader_deposed: bool,
     /// The number of batches by which a follower lags behind.
     pub lag: usize,
     /// A follower that does not lag.
@@ -160,7 +162,8 @@ impl ScriptedCluster {
 impl ScriptedClusterState {
     /// Returns the batches that a node has, and their end offset.
     fn log_at(&self, node: u32) -> (&[(Bytes, u64)], u64) {
-        let is_current = self.leader == node || self.current_follower == Some(node);
+        let is_current =
+            self.leader == node && !self.is_leader_deposed || self.current_follower == Some(node);
         let count = self.stored.len() - if is_current { 0 } else { self.lag };
         (&self.stored[..count], self.stored.get(count).map_or(self.end(), |(_, base)| *base))
     }
