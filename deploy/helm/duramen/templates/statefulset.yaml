@@ -49,6 +49,20 @@ spec:
           args: [tls, copy, /secrets/$(POD), /tls/$(POD), --follow]
           restartPolicy: Always
           {{- include "duramen.tlsCopier" . | nindent 10 }}
+      {{- else if .Values.tls.issuerRef }}
+      initContainers:
+        # Fails until cert-manager has issued the certificate. If the node failed instead, `helm --wait` would give up.
+        - name: wait-for-certificate
+          {{- include "duramen.container" . | nindent 10 }}
+          args: [tls, show, /tls/$(POD)]
+          env:
+            - name: POD
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+          resources:
+            requests: {cpu: 10m, memory: 32Mi}
+            limits: {memory: 128Mi}
+          volumeMounts:
+            - {name: tls, mountPath: /tls, readOnly: true}
       {{- end }}
       containers:
         - name: duramen
