@@ -43,7 +43,7 @@ pub use partition::PartitionRaft;
 pub use policy::TargetMembers;
 pub(crate) use policy::{
     GroupEnvironment, GroupPolicy, GroupView, HeartbeatTiming, NodeHeartbeatTable, PolicyEffect,
-    TransferReason,
+    ResignReason, TransferReason,
 };
 pub use reconcile::{LedGroup, MembershipReconcileAction, reconcile};
 pub use term_runs::RunLengthEncodedRaftTerms;

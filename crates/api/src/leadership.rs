@@ -10,7 +10,7 @@ use duramen_model::{Clock, GroupId, Membership, NodeId, ReplicaId, SystemClock, 
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -51,6 +51,8 @@ pub struct Leadership {
     /// The monotonic time, in milliseconds, until which this node is considered starved of CPU. It is extended whenever
     /// one of the node's timers fires late.
     starved_until_ms: AtomicU64,
+    /// Whether a leader has found since the last check that its entries do not reach the other nodes.
+    has_undelivered_entries: AtomicBool,
     names: NodeNameLookup,
     conditions: NodeHealthTable,
     target_confirmations: TargetConfirmations,
@@ -104,6 +106,7 @@ impl Leadership {
             changes,
             election_permits_in_use,
             starved_until_ms,
+            has_undelivered_entries: AtomicBool::new(false),
             names,
             conditions,
             target_confirmations: TargetConfirmations::default(),
@@ -178,6 +181,18 @@ impl Leadership {
     /// Returns whether a timer of this node recently fired late; see [`Leadership::note_starved`].
     pub fn is_starved(&self) -> bool {
         (self.clock.monotonic().as_millis() as u64) < self.starved_until_ms.load(Ordering::Relaxed)
+    }
+
+    /// Records that a leader has resigned, because its entries do not reach the other nodes.
+    #[doc(hidden)]
+    pub fn note_undelivered_entries(&self) {
+        self.has_undelivered_entries.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether [`Leadership::note_undelivered_entries`] was called since the last call of this method.
+    #[doc(hidden)]
+    pub fn take_undelivered_entries(&self) -> bool {
+        self.has_undelivered_entries.swap(false, Ordering::Relaxed)
     }
 
     fn lock_leaders(&self) -> MutexGuard<'_, BTreeMap<GroupId, KnownLeader>> {

@@ -3,7 +3,8 @@
 use super::{RaftActor, RaftPlan};
 use crate::raft::MemberStep::{self, AddLearner, AddVoter, Remove};
 use crate::raft::{
-    GroupEnvironment, GroupPolicy, GroupView, PolicyEffect, Role, TargetMembers, TransferReason,
+    GroupEnvironment, GroupPolicy, GroupView, PolicyEffect, ResignReason, Role, TargetMembers,
+    TransferReason,
 };
 use duramen_api::cluster_observer::ClusterObserver;
 use duramen_metadata::cluster::NodeState;
@@ -79,6 +80,9 @@ impl RaftActor {
             PolicyEffect::Resign(reason) => {
                 warn!(self.env.logger(), "resigning as leader"; "reason" => reason.as_str());
                 raft.resign();
+                if reason == ResignReason::BrokenLinks {
+                    self.plan.leadership.note_undelivered_entries();
+                }
             }
             PolicyEffect::Quiesce(notices) => {
                 self.send(notices);

@@ -178,9 +178,12 @@ impl NodeConditionMonitor {
             condition.is_not_serving = not_serving.observe(is_not_serving, now)
                 || is_not_serving && cannot_load
                 || blocked.serving;
-            // Only a stalled disk and a failed port make the node wait before it may lead again. The slow-disk alert
-            // has its own delay, and the other problems mostly have a cause outside of the node.
-            let is_unhealthy = condition.is_disk_stalled || condition.lacks_kafka_port();
+            // A stalled disk and a failed port make the node wait before it may lead again. So do undelivered entries,
+            // which show only while it leads. The slow-disk alert has its own delay, and the other problems mostly have
+            // a cause outside of the node.
+            let is_unhealthy = self.context.leadership.take_undelivered_entries()
+                || condition.is_disk_stalled
+                || condition.lacks_kafka_port();
             condition.is_on_probation = probation.observe(is_unhealthy, now);
             let me = self.view.control.node();
             condition.is_in_maintenance =

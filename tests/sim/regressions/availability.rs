@@ -6,7 +6,9 @@ use crate::counters::count_metrics;
 use crate::rights::{self, client_options};
 use crate::scenario::within;
 use duramen::wire::client::{ClusterClient, ClusterOptions, Partitioning, ProducerOptions, Target};
+use duramen::wire::pb::duramen::v1::explain_request::Subject;
 use duramen_sim::{Machine, SimulatedDiskFault};
+use futures_util::future::join;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -105,8 +107,16 @@ async fn leader_behind_an_mtu_black_hole(cluster: &Cluster) {
     };
     set_mtu(Some(1400));
     let receipt = producer.send(Partitioning::Partition(0), batch(10_000)).await.unwrap();
+    let mut observer = connect(leader, client_options()).await.unwrap().observer();
+    let probation = async {
+        while !format!("{:?}", observer.explain(Subject::Node(true)).await).contains("on probation")
+        {
+            sleep(Duration::from_secs(1)).await;
+        }
+    };
     let rule = "the followers take over from a leader whose records do not reach them";
-    within(Duration::from_secs(90), rule, receipt).await.unwrap();
+    let (stored, ()) = within(Duration::from_secs(90), rule, join(receipt, probation)).await;
+    stored.unwrap();
     set_mtu(None);
     expect_end(cluster, leader, 0, 2).await;
 }

@@ -1,5 +1,4 @@
 use super::*;
-use crate::raft::policy::ResignReason;
 
 const RESIGN: PolicyEffect = PolicyEffect::Resign(ResignReason::BrokenLinks);
 

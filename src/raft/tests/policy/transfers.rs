@@ -1,7 +1,7 @@
 use super::*;
 use crate::raft::PolicyEffect::{Ping, Resign, Transfer};
+use crate::raft::ResignReason::StalledDisk;
 use crate::raft::TransferReason::{FullDisk, Placement, UnhealthyNode};
-use crate::raft::policy::ResignReason::StalledDisk;
 use std::time::Duration;
 
 fn transfers_to_two(reason: TransferReason, ticks: &[u64]) -> Vec<(u64, PolicyEffect)> {
