@@ -19,6 +19,7 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const TIMEOUT_MAX: Duration = Duration::from_secs(8);
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(10);
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(500);
+const NODE_DRAWS_MAX: usize = 8;
 
 pub type Answered<T = ()> = Result<T, Code>;
 
@@ -53,6 +54,8 @@ impl Held {
 pub struct Client {
     /// Names the node that is asked for the next route.
     next_node: Box<dyn Fn() -> usize>,
+    /// The last node at which a request for a route timed out.
+    silent_node: Option<usize>,
     routes: HashMap<Target, usize>,
     connections: HashMap<usize, Connection>,
     timeout: Duration,
@@ -79,6 +82,7 @@ impl Client {
     pub fn through(next_node: impl Fn() -> usize + 'static) -> Self {
         Self {
             next_node: Box::new(next_node),
+            silent_node: None,
             routes: HashMap::new(),
             connections: HashMap::new(),
             timeout: TIMEOUT_MIN,
@@ -240,15 +244,25 @@ impl Client {
         let waiting = PendingOperation::new(format!("the node of {target:?}"));
         let mut pause = RETRY_PAUSE_MIN;
         loop {
-            let asked = (self.next_node)();
+            let asked = self.node_to_ask();
+            let began = std::time::Instant::now();
             if let Some(node) = self.find(asked, target).await {
                 self.routes.insert(target.clone(), node);
                 return node;
+            }
+            if began.elapsed() >= TIMEOUT_MIN {
+                self.silent_node = Some(asked);
             }
             waiting.note(format!("n{asked} names none"));
             sleep(pause).await;
             pause = RETRY_PAUSE_MAX.min(pause * 2);
         }
+    }
+
+    /// Prefers another node to one that has timed out, as real clients do. That one may be the only choice.
+    fn node_to_ask(&self) -> usize {
+        let mut candidates = std::iter::repeat_with(&self.next_node).take(NODE_DRAWS_MAX);
+        candidates.find(|node| Some(*node) != self.silent_node).unwrap_or_else(&self.next_node)
     }
 
     async fn find(&mut self, asked: usize, target: &Target) -> Option<usize> {
