@@ -104,15 +104,20 @@ httpGet: {path: {{ last . | quote }}, port: http}
 timeoutSeconds: 5
 {{- end }}
 
-{{/* A container that sees the keys of all nodes, and passes on only its own pod's. */}}
-{{- define "duramen.tlsCopier" -}}
-{{ include "duramen.container" . }}
+{{/* What a container needs to run `duramen tls` on the directory of its own pod. */}}
+{{- define "duramen.tlsCommand" -}}
 env:
   - name: POD
     valueFrom: {fieldRef: {fieldPath: metadata.name}}
 resources:
   requests: {cpu: 10m, memory: 32Mi}
   limits: {memory: 128Mi}
+{{- end }}
+
+{{/* A container that sees the keys of all nodes, and passes on only its own pod's. */}}
+{{- define "duramen.tlsCopier" -}}
+{{ include "duramen.container" . }}
+{{ include "duramen.tlsCommand" . }}
 volumeMounts:
   - {name: tls, mountPath: /secrets, readOnly: true}
   - {name: own-tls, mountPath: /tls}

@@ -55,12 +55,7 @@ spec:
         - name: wait-for-certificate
           {{- include "duramen.container" . | nindent 10 }}
           args: [tls, show, /tls/$(POD)]
-          env:
-            - name: POD
-              valueFrom: {fieldRef: {fieldPath: metadata.name}}
-          resources:
-            requests: {cpu: 10m, memory: 32Mi}
-            limits: {memory: 128Mi}
+          {{- include "duramen.tlsCommand" . | nindent 10 }}
           volumeMounts:
             - {name: tls, mountPath: /tls, readOnly: true}
       {{- end }}
