@@ -1,11 +1,11 @@
 {{/*
 A hook that runs commands of duramen as the client `admin`. The image has no shell, so each command is a container,
 and all but the last are init containers. Takes a dict with root, name, hook and commands. With a `weight`, the
-job runs after those without. A `policy` is mounted as /policy/policy.csv, for a job that runs before the ConfigMap has it.
+job runs after those without. A `configMap` is mounted as /policy.
 A `checksum` makes `kubectl apply` fail when it changes, instead of silently keeping the finished job.
 
 Argo CD renders every sync as an installation, and runs pre-upgrade hooks even before the first. The release's ConfigMap
-does not exist yet then, and the commands do nothing.
+does not exist yet then, and the commands do nothing. With a `marker`, they also do nothing unless it has that entry.
 */}}
 {{- define "duramen.job" -}}
 {{- $name := include "duramen.name" .root -}}
@@ -22,7 +22,7 @@ metadata:
 spec:
   backoffLimit: 3
   template:
-    {{- with pick . "checksum" "policy" }}
+    {{- with pick . "checksum" }}
     metadata:
       annotations: {{ toJson . }}
     {{- end }}
@@ -44,14 +44,14 @@ spec:
           env:
             - {name: DURAMEN_ADDR, value: {{ include "duramen.seeds" (list $.root 8400) | quote }}}
             {{- if $mayPrecedeInstall }}
-            - {name: DURAMEN_INSTALLATION_MARKER, value: /config/node.yaml}
+            - {name: DURAMEN_INSTALLATION_MARKER, value: /config/{{ $.marker | default "node.yaml" }}}
             {{- end }}
             {{- if $.root.Values.tls.enabled }}
             - {name: DURAMEN_TLS_DIR, value: /tls}
             {{- end }}
           volumeMounts:
             - {name: config, mountPath: /config, readOnly: true}
-            {{- if $.policy }}
+            {{- if $.configMap }}
             - {name: policy, mountPath: /policy, readOnly: true}
             {{- end }}
             {{- if $.root.Values.tls.enabled }}
@@ -60,11 +60,8 @@ spec:
       {{- end }}
       volumes:
         - {name: config, configMap: {name: {{ $name }}, optional: true}}
-        {{- if .policy }}
-        - name: policy
-          downwardAPI:
-            items:
-              - {path: policy.csv, fieldRef: {fieldPath: "metadata.annotations['policy']"}}
+        {{- with .configMap }}
+        - {name: policy, configMap: {name: {{ . }}}}
         {{- end }}
         {{- if .root.Values.tls.enabled }}
         {{- include "duramen.clientVolume" (list .root "admin") | nindent 8 }}
