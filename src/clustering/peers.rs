@@ -2,7 +2,7 @@
 
 use crate::actors::groups::Groups;
 use crate::actors::log::SingleNodeCheck;
-use crate::actors::raft::{PeerFound, PeerLost};
+use crate::actors::raft::{EntriesStalled, PeerFound, PeerLost};
 use crate::actors::replicator::{PeerEvents, Peers, PeersParts};
 use crate::log::disk::{Disk, RealDisk};
 use crate::replicas::files::CONTROLLER;
@@ -40,6 +40,13 @@ impl PeerEvents for TellReplicas {
         for (_, here) in self.0.all() {
             // Ignore a failure to send. The message only wakes idle replicas, and an idle replica would accept it.
             let _ = here.raft.tell(PeerFound { node });
+        }
+    }
+
+    fn entries_stalled(&self, node: NodeId) {
+        for (_, here) in self.0.all() {
+            // Ignore a failure to send, because a lasting fault is reported again.
+            let _ = here.raft.tell(EntriesStalled { node });
         }
     }
 }

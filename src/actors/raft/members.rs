@@ -1,12 +1,15 @@
 //! The raft actor's handlers for events that concern the members of its group: their connections, their nodes' health,
 //! new targets, and requests to transfer leadership.
 
-use super::{ConditionsChanged, PeerFound, PeerLost, RaftActor, TargetMembersChanged, Transfer};
+use super::{
+    ConditionsChanged, EntriesStalled, PeerFound, PeerLost, RaftActor, TargetMembersChanged,
+    Transfer,
+};
 use crate::raft::{PolicyEffect, Role, TransferReason};
 use duramen_supervision::receives;
 use slog::{debug, warn};
 
-receives!(RaftActor: ConditionsChanged);
+receives!(RaftActor: ConditionsChanged, EntriesStalled);
 
 impl actix::Handler<PeerLost> for RaftActor {
     type Result = ();
@@ -14,7 +17,7 @@ impl actix::Handler<PeerLost> for RaftActor {
     fn handle(&mut self, PeerLost { node }: PeerLost, context: &mut Self::Context) {
         let Some((policy, view)) = self.policy_with_view() else { return };
         policy.transfers.on_peer_lost(node);
-        policy.broken_links.on_peer_lost(&view, node);
+        policy.broken_links.on_connection_lost(&view, node);
         policy.idling.end_pause(&view);
         let must_wake = view.wakes_for_lost_peer(node);
         let candidates = view.candidates(node);
@@ -42,6 +45,15 @@ impl actix::Handler<PeerLost> for RaftActor {
         }
         self.drive();
         self.update_ticking(context);
+    }
+}
+
+impl actix::Handler<EntriesStalled> for RaftActor {
+    type Result = ();
+
+    fn handle(&mut self, EntriesStalled { node }: EntriesStalled, _: &mut Self::Context) {
+        let Some((policy, view)) = self.policy_with_view() else { return };
+        policy.broken_links.on_connection_lost(&view, node);
     }
 }
 

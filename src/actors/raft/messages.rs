@@ -115,6 +115,13 @@ pub struct PeerLost {
     pub node: NodeId,
 }
 
+/// A notification that entries did not reach another node, although smaller messages did.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub(crate) struct EntriesStalled {
+    pub node: NodeId,
+}
+
 /// A notification that another node has become reachable, either again or for the first time.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
@@ -231,7 +238,7 @@ pub(super) struct Pump;
 
 mail!(Committed, PeerLost, PeerFound, Transfer, ReadIndex, LogReady, WaitOver, SpaceReturned, Pump);
 mail!(ListProducers, IndexChanged);
-mail!(ConditionsChanged, RollbackProved);
+mail!(ConditionsChanged, EntriesStalled, RollbackProved);
 mail_named!("Desire", TargetMembersChanged);
 mail_named!("TendDue", RetentionDue);
 

@@ -43,8 +43,8 @@ pub use messages::{
     RetentionDue, SpaceReturned, TargetMembersChanged, Transfer, WaitOver,
 };
 pub(crate) use messages::{
-    Committed, ConditionsChanged, IndexChanged, KeyWritePrecondition, ProposeIf, RollbackProved,
-    UnmetPrecondition,
+    Committed, ConditionsChanged, EntriesStalled, IndexChanged, KeyWritePrecondition, ProposeIf,
+    RollbackProved, UnmetPrecondition,
 };
 pub use plan::{RaftOptions, RaftPlan};
 

@@ -42,6 +42,7 @@ pub(super) struct PeerConnection {
     opened_at: Instant,
     /// The time of the last acknowledgement, or of the first frame after a pause.
     progress_at: Instant,
+    acknowledged_at: Instant,
     stall_max: Duration,
     stall: Pin<Box<Sleep>>,
 }
@@ -106,6 +107,7 @@ impl PeerConnection {
             measured_at: now,
             opened_at: now,
             progress_at: now,
+            acknowledged_at: now,
             stall_max: stall_max.saturating_mul(options.backoff_factor),
             stall: Box::pin(sleep(stall_max)),
             options,
@@ -127,6 +129,13 @@ impl PeerConnection {
 
     pub fn age(&self) -> Duration {
         self.opened_at.elapsed()
+    }
+
+    /// Returns whether the peer has accepted no frame for too long, although it still accepted frames on `other` in the
+    /// second half of that time.
+    pub fn has_stalled_unlike(&self, other: &Self) -> bool {
+        let has_stalled = !self.in_flight.is_empty() && self.stall.is_elapsed();
+        has_stalled && other.acknowledged_at > self.progress_at + self.stall_max / 2
     }
 
     /// Returns whether a frame that is sent now can be expected to arrive soon.
@@ -215,6 +224,7 @@ impl PeerConnection {
             self.send(pb::PeerFrame::default(), true);
         }
         let now = Instant::now();
+        self.acknowledged_at = now;
         let mut measured = None;
         while self.accepted_frames < count
             && let Some(frame) = self.in_flight.pop_front()

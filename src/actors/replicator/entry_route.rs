@@ -71,9 +71,10 @@ impl<'a> EntryRoute<'a> {
         if self.is_shared { Some(control) } else { self.connection.as_mut() }
     }
 
-    /// Waits for anything after which more entries may be sent. This method is cancel safe.
-    pub async fn next_event(&mut self) {
-        let outcome = if let Some(connection) = &mut self.connection {
+    /// Waits for anything after which more entries may be sent. After an error, call [`EntryRoute::fall_back`]. This
+    /// method is cancel safe.
+    pub async fn next_event(&mut self) -> Result<(), DisconnectReason> {
+        if let Some(connection) = &mut self.connection {
             connection.next_event().await.map(drop)
         } else if let Some(opening) = &mut self.opening {
             let opened = opening.await;
@@ -81,14 +82,15 @@ impl<'a> EntryRoute<'a> {
             opened.map(|connection| self.connection = Some(connection))
         } else {
             std::future::pending().await
-        };
-        if let Err(reason) = outcome {
-            self.fall_back(&reason);
         }
     }
 
-    fn fall_back(&mut self, reason: &DisconnectReason) {
+    /// Moves the entries to the control connection, and tries again later to open their own.
+    pub fn fall_back(&mut self, reason: &DisconnectReason, control: &PeerConnection) {
         if let Some(lost) = self.connection.take() {
+            if lost.has_stalled_unlike(control) {
+                self.link.parts.events.entries_stalled(self.link.peer);
+            }
             if lost.age() > RETRY_MAX {
                 self.retry_after = Duration::ZERO;
                 self.backoff_factor = 1;

@@ -27,6 +27,10 @@ pub trait PeerEvents: Send + Sync {
 
     /// Reports that a connection to `node` has been established.
     fn reachable(&self, node: NodeId);
+
+    /// Reports that the connection for entries has timed out, although `node` still responded on the control connection.
+    #[doc(hidden)]
+    fn entries_stalled(&self, _node: NodeId) {}
 }
 
 /// The inputs for building a node's replicators, at startup and after each restart.

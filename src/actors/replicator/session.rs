@@ -75,7 +75,11 @@ impl<'a> PeerSession<'a> {
                     Ok(None) => {}
                     Err(reason) => return reason,
                 },
-                () = self.route.next_event() => {}
+                event = self.route.next_event() => {
+                    if let Err(reason) = event {
+                        self.route.fall_back(&reason, self.control);
+                    }
+                }
                 () = link.outbox.filled(), if !self.queue.is_due() => {
                     // Lets other actors run first, so that their messages join the same frame.
                     yield_to_ready_actors().await;

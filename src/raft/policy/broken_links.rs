@@ -36,7 +36,10 @@ impl LostConnections {
 
 impl BrokenLinks {
     /// Counts a lost connection, if the follower on `node` lacks entries that wait to be committed.
-    pub fn on_peer_lost(&mut self, view: &GroupView<'_>, node: NodeId) {
+    ///
+    /// The connection for entries counts only if it stalled while the control connection worked. An outage or a restart
+    /// ends both connections, and is one loss.
+    pub fn on_connection_lost(&mut self, view: &GroupView<'_>, node: NodeId) {
         if view.raft.commit() == view.raft.last() {
             return;
         }

@@ -115,7 +115,7 @@ async fn leader_behind_an_mtu_black_hole(cluster: &Cluster) {
         }
     };
     let rule = "the followers take over from a leader whose records do not reach them";
-    let (stored, ()) = within(Duration::from_secs(90), rule, join(receipt, probation)).await;
+    let (stored, ()) = within(Duration::from_secs(20), rule, join(receipt, probation)).await;
     stored.unwrap();
     set_mtu(None);
     expect_end(cluster, leader, 0, 2).await;

@@ -14,7 +14,7 @@ fn leader_with_uncommitted_entries() -> Fixture {
 
 fn lose(leader: &mut Fixture, nodes: &[u32]) {
     let (policy, view) = leader.policy_with_view();
-    nodes.iter().for_each(|node| policy.broken_links.on_peer_lost(&view, NodeId(*node)));
+    nodes.iter().for_each(|node| policy.broken_links.on_connection_lost(&view, NodeId(*node)));
 }
 
 fn abstains(leader: &mut Fixture) -> bool {
