@@ -6,12 +6,12 @@
 #![allow(clippy::disallowed_methods, reason = "the edge that owns the new data directory")]
 
 use super::from_backup::build;
-use super::target::{LOCK, VERSION, check_entries, create_own, create_target, io_error_at};
+use super::target::{LOCK, check_entries, create_own, create_target, io_error_at};
 use super::{OnProgress, RestoreError, Restored};
 use crate::backup::Manifest;
 use crate::log::disk::{Disk, RealDisk};
 use duramen_model::TopicName;
-use duramen_ops::data_dir::STANDBY;
+use duramen_ops::data_dir::{STANDBY, is_initialised};
 use duramen_store::{Location, Store, StoreOptions};
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, File, OpenOptions};
@@ -70,7 +70,7 @@ impl Standby {
     pub fn stop_following(path: &Path) -> Result<Self, RestoreError> {
         let path = std::path::absolute(path).map_err(io_error_at(path))?;
         let own = path.join(STANDBY);
-        let reason = if path.join(VERSION).exists() {
+        let reason = if is_initialised(&path) {
             // The restore is complete, but may have been killed before it removed the `STANDBY` subdirectory.
             let _ = fs::remove_dir_all(own);
             "it is a node's directory already"

@@ -18,7 +18,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 
 pub(super) const LOCK: &str = "LOCK";
-pub(super) const VERSION: &str = "VERSION";
+const VERSION: &str = "VERSION";
 /// The files and directories that are moved out of staging before `VERSION`. All except `ACCESS_MARKER_FILE` must exist.
 const MOVED_ENTRIES: [&str; 6] =
     [PARTITIONS, CONTROLLER, ACCESS_MARKER_FILE, "NODE", "replicas.json", "CLUSTER"];

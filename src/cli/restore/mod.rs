@@ -22,7 +22,7 @@ use duramen_commands::support::{path, stdout};
 use duramen_commands::{ClusterAddress, Failure, FailureClass, block_on};
 use duramen_model::escape::one_line;
 use duramen_model::{Timestamp, TopicName, with_causes};
-use duramen_ops::data_dir::STANDBY;
+use duramen_ops::data_dir::{STANDBY, is_initialised};
 use duramen_store::Store;
 use serde_json::json;
 use std::net::SocketAddr;
@@ -331,7 +331,7 @@ fn restore_failure(error: RestoreError) -> Failure {
             FailureClass::CannotCreate,
             "it is a standby: --follow resumes it, and --finish lets a node start".into(),
         ),
-        RestoreError::NoStandby { path, .. } if path.join("VERSION").exists() => (
+        RestoreError::NoStandby { path, .. } if is_initialised(&path) => (
             FailureClass::BadInput,
             format!("start the node: duramen serve --data-dir {}", path.display()),
         ),

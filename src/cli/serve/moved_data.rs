@@ -2,21 +2,21 @@
 //! overrides the `data_dir` of the settings file, and empty nodes would bootstrap a new cluster.
 
 use duramen_commands::{Failure, FailureClass};
+use duramen_ops::data_dir::is_initialised;
 use duramen_ops::settings::SettingSources;
 use std::path::Path;
 
 /// Fails if `data_dir` is the service's empty state directory, and the settings name another one that has a node's data.
 /// Outside systemd, several nodes may share a settings file and differ only in their flags.
 pub(super) fn check(sources: &SettingSources, data_dir: &Path) -> Result<(), Failure> {
-    let has_data = |directory: &Path| directory.join("VERSION").exists();
     let is_state_directory = |(name, value): &(String, String)| {
         name == "STATE_DIRECTORY" && Path::new(value) == data_dir
     };
-    if !sources.environment.iter().any(is_state_directory) || has_data(data_dir) {
+    if !sources.environment.iter().any(is_state_directory) || is_initialised(data_dir) {
         return Ok(());
     }
     let without_flags = SettingSources { flags: Vec::new(), ..sources.clone() };
-    let Some(moved) = without_flags.data_dir().ok().filter(|it| has_data(it)) else {
+    let Some(moved) = without_flags.data_dir().ok().filter(|it| is_initialised(it)) else {
         return Ok(());
     };
     let error =

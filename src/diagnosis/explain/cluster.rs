@@ -219,10 +219,9 @@ pub(super) fn joining(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
 /// Explains why a node that has recovered does not regain leaderships yet.
 pub(super) fn probation(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
     (facts.cluster.is_on_probation && !facts.cluster.is_removed).then(|| Explanation {
-        sentence:
-            "this node is on probation after a disk stall, a Kafka listener failure or undelivered \
-                   records, so healthy nodes do not transfer leadership to it"
-                .into(),
+        sentence: "this node is on probation after a disk stall, a Kafka listener failure or \
+                   undelivered records, so healthy nodes do not transfer leadership to it"
+            .into(),
         next: "it leads again once it has stayed healthy for the probation period".into(),
         advice: "wait; the log line \"this node has recovered\" gives the period's length".into(),
         ..blank_explanation(&format!("{}/condition", facts.tree.path), Reason::Serving)

@@ -13,6 +13,7 @@ use copies::{AuditHashChainsByNode, hash_fingerprint};
 use duramen_metadata::access::{AuditEntry, AuditHashChain};
 use duramen_model::{Timestamp, escape};
 use duramen_ops::audit;
+use duramen_ops::data_dir::is_initialised;
 use serde::Serialize;
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -20,9 +21,6 @@ use std::path::PathBuf;
 /// The cause to report if a node's local audit log lacks lines that the node has already copied to the topic `_audit`.
 const TRUNCATION_CAUSE: &str =
     "lines were removed at the end, or the log was restored from an older copy";
-
-/// The name of a file that every node's data directory contains, used to recognise such a directory.
-const DATA_DIR_MARKER_FILE: &str = "VERSION";
 
 /// Arguments of `duramen audit`.
 #[derive(Debug, Args)]
@@ -81,7 +79,7 @@ impl AuditDirArgs {
         let data_dir = self.node_dir.path()?;
         let directory = data_dir.join(audit::DIRECTORY);
         // A node only creates the audit directory when it writes its first line.
-        if !directory.is_dir() && !data_dir.join(DATA_DIR_MARKER_FILE).is_file() {
+        if !directory.is_dir() && !is_initialised(&data_dir) {
             let error = format!("{} is not the data directory of a node", data_dir.display());
             return Err(Failure::new(FailureClass::BadInput, error)
                 .advice("give the node's data directory with --data-dir DIR"));

@@ -265,6 +265,12 @@ pub fn read_cluster_and_replicas(path: &Path) -> Result<(Option<Cluster>, Replic
     Ok((known, replicas))
 }
 
+/// Returns whether `path` is an initialised data directory, without validating it. Blocks on disk I/O.
+#[doc(hidden)]
+pub fn is_initialised(path: &Path) -> bool {
+    path.join(VERSION).is_file()
+}
+
 /// Returns the format version, or 0 if the directory has none.
 fn read_version(path: &Path) -> Result<u32, DataDirError> {
     let file = path.join(VERSION);

@@ -1,6 +1,7 @@
 //! Expands a leading `~` in a path to the home directory. This is needed for paths that no shell has expanded, such as
 //! those in configuration files, in environment variables, and after `--data-dir=`.
 
+use crate::data_dir;
 use std::path::{Path, PathBuf};
 
 /// The error message for a path that starts with `~` when the home directory is unknown.
@@ -20,7 +21,7 @@ pub fn home_dir() -> Option<PathBuf> {
 pub fn resolved(path: &Path, home: Option<&Path>) -> Option<PathBuf> {
     match path.strip_prefix("~") {
         Err(_) => Some(path.to_owned()),
-        Ok(_) if path.join("VERSION").is_file() => Some(Path::new(".").join(path)),
+        Ok(_) if data_dir::is_initialised(path) => Some(Path::new(".").join(path)),
         Ok(rest) if rest.as_os_str().is_empty() => home.map(Path::to_owned),
         Ok(rest) => home.map(|home| home.join(rest)),
     }
