@@ -47,9 +47,6 @@ with_policy=(--set 'tls.enabled=true,access.policy={x}')
 renders "checksum.:.$(printf 'p, admin, *, *\nx' | sha256sum | cut -c-64)" "${with_policy[@]}" ||
   fail "kubectl apply would silently keep an old policy"
 renders 'name: log-duramen-policy' --is-upgrade "${with_policy[@]}" || fail "pods would enforce a policy before it is loaded"
-renders 'MARKER, value: /config/without-policy' "${with_policy[@]}" || fail "Argo CD would load every policy early"
-renders '^  without-policy:' || fail "Argo CD would not load the first policy early"
-! renders '^  without-policy:' "${with_policy[@]}" || fail "Argo CD would take every policy for the first"
 ! renders 'annotations:.*p, admin' --is-upgrade "${with_policy[@]}" ||
   fail "an annotation would limit the policy's size"
 ! renders pre-upgrade --set leaveBeforeScaleIn=false "${with_policy[@]}" || fail "Argo CD would load a policy too early"

@@ -5,7 +5,7 @@ job runs after those without. A `configMap` is mounted as /policy.
 A `checksum` makes `kubectl apply` fail when it changes, instead of silently keeping the finished job.
 
 Argo CD renders every sync as an installation, and runs pre-upgrade hooks even before the first. The release's ConfigMap
-does not exist yet then, and the commands do nothing. With a `marker`, they also do nothing unless it has that entry.
+does not exist yet then, and the commands do nothing.
 */}}
 {{- define "duramen.job" -}}
 {{- $name := include "duramen.name" .root -}}
@@ -44,7 +44,7 @@ spec:
           env:
             - {name: DURAMEN_ADDR, value: {{ include "duramen.seeds" (list $.root 8400) | quote }}}
             {{- if $mayPrecedeInstall }}
-            - {name: DURAMEN_INSTALLATION_MARKER, value: /config/{{ $.marker | default "node.yaml" }}}
+            - {name: DURAMEN_INSTALLATION_MARKER, value: /config/node.yaml}
             {{- end }}
             {{- if $.root.Values.tls.enabled }}
             - {name: DURAMEN_TLS_DIR, value: /tls}

@@ -12,9 +12,6 @@ data:
   {{- end }}
   policy.csv: |
     {{- include "duramen.policy" . | nindent 4 }}
-  {{- else }}
-  # Tells the job "policy" that the next policy is the first.
-  without-policy: ""
   {{- end }}
 {{- if not .Values.gossip.existingSecret }}
 {{- $existing := lookup "v1" "Secret" .Release.Namespace (printf "%s-gossip" $name) }}

@@ -26,8 +26,8 @@ A rollback does not wait: it is how an upgrade that broke a pod is undone.
 {{- $policy := include "duramen.policy" . }}
 {{- /*
 Pods enforce the cluster's ACLs from their first start with a policy, so those ACLs must be there before the first pod
-is replaced. The release's ConfigMap does not have them yet. Argo CD cannot look up whether this policy is the first, so
-there the job always starts, and its marker decides.
+is replaced. The release's ConfigMap does not have them yet. Argo CD cannot look up whether this policy is the first, and
+always runs the job.
 */}}
 {{- $config := lookup "v1" "ConfigMap" .Release.Namespace (include "duramen.name" .) }}
 {{- if and (not (dig "data" "policy.csv" "" $config)) (or .Release.IsUpgrade .Values.leaveBeforeScaleIn) }}
@@ -47,8 +47,7 @@ data:
     {{- $policy | nindent 4 }}
 {{- $load := list (list "acl" "load" "/policy/policy.csv") }}
 ---
-{{ include "duramen.job" (dict "root" . "name" "policy" "hook" "pre-upgrade" "weight" 2 "commands" $load
-  "configMap" $configMap "marker" "without-policy") }}
+{{ include "duramen.job" (dict "root" . "name" "policy" "hook" "pre-upgrade" "weight" 2 "commands" $load "configMap" $configMap) }}
 {{- end }}
 {{- $commands := list $healthy (list "acl" "load" "/config/policy.csv") (list "acl" "on") }}
 {{- $hook := "post-install,post-upgrade,post-rollback" }}
