@@ -62,7 +62,7 @@ impl ResignReason {
         match self {
             Self::StalledDisk => "the disk has stalled, and leadership transfers have failed",
             Self::BrokenLinks => {
-                "connections to the followers break before entries arrive: check the network's MTU"
+                "connections to the followers break before entries arrive: check the network's MTU and packet loss"
             }
         }
     }
