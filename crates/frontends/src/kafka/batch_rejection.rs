@@ -62,6 +62,11 @@ impl BatchRejection {
         Self { record_errors: faults, ..self }
     }
 
+    /// Returns whether all clients send the same batches again. Only some do after a wrong checksum.
+    pub fn is_transient(&self) -> bool {
+        self.code.is_retriable() && self.code != Code::CorruptMessage
+    }
+
     /// Returns the outcome to record in metrics.
     pub fn outcome(&self) -> Outcome {
         if self.code == Code::CorruptMessage {

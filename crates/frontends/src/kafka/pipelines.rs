@@ -1,11 +1,16 @@
-//! Decides when an idempotent producer that is unknown to a partition may resume at an arbitrary sequence number, as
-//! Kafka allows.
+//! Decides what happens to the batches that an idempotent producer has sent behind a rejected one, without waiting.
 //!
-//! A producer sends several batches without waiting. If the first were rejected and the second accepted as the
-//! producer's new starting point, the first could never be stored. So a batch may only set a new starting sequence
-//! number if no earlier batch on its connection is in flight or was rejected. Any other batch is only accepted if the
-//! partition already knows its producer.
+//! Kafka lets a producer that is unknown to a partition resume at an arbitrary sequence number. If its first batch were
+//! rejected and the second accepted as the new starting point, the first could never be stored. So a batch may only set
+//! a new starting sequence number if no earlier batch on its connection is in flight or was rejected. Any other batch is
+//! only accepted if the partition already knows its producer.
+//!
+//! The batches behind a retriable failure are out of sequence, but get a retriable error too. After
+//! `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka would resend its unacknowledged batches for all partitions in a new epoch,
+//! which duplicates those that were stored.
 
+use super::batch_rejection::BatchRejection;
+use super::errors::Code;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::HashMap;
 use std::hash::BuildHasher;
@@ -21,6 +26,8 @@ const REJECTED_FOR: Duration = Duration::from_secs(60);
 /// The maximum number of (producer, partition) pairs that one connection tracks. It exceeds the number of partitions in
 /// a cluster. Once a connection exceeds this limit, none of its producers can resume at an arbitrary sequence number.
 const PIPELINES_MAX: usize = 16_384;
+/// The most batches that a producer sends behind an unacknowledged one. Any further gap is reported as such.
+const BATCHES_BEHIND_MAX: u8 = 4;
 
 /// Tracks the idempotent batches of one connection, for each producer and partition. Clones share their state.
 #[derive(Debug, Clone, Default)]
@@ -45,6 +52,8 @@ struct ProducerInFlightBatches {
     rejected: Option<(ProducerEpochAndSequence, Instant)>,
     /// The number of the cluster's latest recovery when that batch was rejected.
     recovery: u32,
+    /// How many more gaps in the sequence the latest retriable failure can explain.
+    expected_gaps: u8,
 }
 
 /// A batch's position in its producer's sequence.
@@ -111,15 +120,35 @@ impl ProducerInFlightBatches {
     fn batch_to_retry(&self, now: Instant) -> Option<ProducerEpochAndSequence> {
         self.rejected.filter(|(_, until)| now < *until).map(|(number, _)| number)
     }
+
+    /// Replaces the error for a gap in the sequence with a retriable one, if an earlier failure explains the gap.
+    fn adjust_rejection(&mut self, rejection: &mut BatchRejection) {
+        if rejection.is_transient() {
+            self.expected_gaps = BATCHES_BEHIND_MAX;
+        } else if rejection.code == Code::OutOfOrderSequenceNumber && self.expected_gaps > 0 {
+            self.expected_gaps -= 1;
+            let message = "an earlier batch of this producer has failed; send both again, in order";
+            *rejection = BatchRejection::new(Code::NotEnoughReplicas, message.into());
+        }
+    }
 }
 
 impl InFlightIdempotentBatch {
-    /// Records the batch's outcome. Batches complete in the order in which they began. `latest_recovery` returns the
-    /// number of the cluster's latest recovery, and is only called for a rejection.
-    pub fn end(self, is_stored: bool, now: Instant, latest_recovery: impl FnOnce() -> u32) {
+    /// Records the batch's outcome, and may make its `rejection` retriable. Batches complete in the order in which they
+    /// began. `latest_recovery` returns the number of the cluster's latest recovery, and is only called for a rejection.
+    pub fn end(
+        self,
+        rejection: Option<&mut BatchRejection>,
+        now: Instant,
+        latest_recovery: impl FnOnce() -> u32,
+    ) {
         let mut table = self.pipelines.lock();
         let Some(pipeline) = table.pipelines.get_mut(&self.key) else { return };
         pipeline.in_flight -= 1;
+        let is_stored = rejection.is_none();
+        if let Some(rejection) = rejection {
+            pipeline.adjust_rejection(rejection);
+        }
         let is_behind = |missing: ProducerEpochAndSequence| {
             missing.epoch == self.sequence.epoch && missing != self.sequence
         };
@@ -153,6 +182,10 @@ mod tests {
             .concat()
     }
 
+    fn too_large() -> BatchRejection {
+        BatchRejection::new(Code::MessageTooLarge, String::new())
+    }
+
     #[test]
     fn only_the_first_batch_that_is_missing_may_resume_its_producer() {
         let pipelines = InFlightBatchTracker::default();
@@ -161,13 +194,13 @@ mod tests {
         let first = begin(10);
         let second = begin(11);
         assert_eq!((first.may_resume, second.may_resume), (true, false));
-        first.end(false, now, || 0);
-        second.end(false, now, || 0);
+        first.end(Some(&mut too_large()), now, || 0);
+        second.end(Some(&mut too_large()), now, || 0);
         let third = begin(12);
         let again = begin(10);
         assert_eq!((third.may_resume, again.may_resume), (false, true));
-        third.end(false, now, || 0);
-        again.end(true, now, || 0);
+        third.end(Some(&mut too_large()), now, || 0);
+        again.end(None, now, || 0);
         assert!(pipelines.lock().pipelines.is_empty());
     }
 
@@ -175,7 +208,11 @@ mod tests {
     fn a_rejected_batch_holds_back_only_its_own_pipeline_and_not_for_ever() {
         let pipelines = InFlightBatchTracker::default();
         let now = Instant::now();
-        pipelines.begin(b"t", 0, &batch(7, 10), now, || 0).unwrap().end(false, now, || 0);
+        pipelines.begin(b"t", 0, &batch(7, 10), now, || 0).unwrap().end(
+            Some(&mut too_large()),
+            now,
+            || 0,
+        );
         for (topic, index, producer, at) in [
             (b"u", 0, 7, now),
             (b"t", 1, 7, now),
@@ -198,7 +235,7 @@ mod tests {
             let begun =
                 pipelines.begin(b"t", 0, &batch(7, sequence), now, || of_partition).unwrap();
             assert_eq!(begun.may_resume, may_resume);
-            begun.end(false, now, || latest);
+            begun.end(Some(&mut too_large()), now, || latest);
         }
     }
 

@@ -442,7 +442,7 @@ async fn wait_for_ack(
     idempotent_batch: Option<InFlightIdempotentBatch>,
     deadline: Pin<&mut Sleep>,
 ) -> Result<Ack, BatchRejection> {
-    let stored = match proposed {
+    let mut stored = match proposed {
         Ok(mut pending) => tokio::select! {
             biased;
             stored = poll_fn(|cx| pending.poll_outcome(cx)) => {
@@ -453,7 +453,7 @@ async fn wait_for_ack(
         Err(refusal) => Err(refusal),
     };
     if let Some(batch) = idempotent_batch {
-        batch.end(stored.is_ok(), Instant::now(), || control.users().recoveries().count);
+        batch.end(stored.as_mut().err(), Instant::now(), || control.users().recoveries().count);
     }
     stored
 }

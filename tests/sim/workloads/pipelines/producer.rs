@@ -175,15 +175,11 @@ impl<'a> Producer<'a> {
                 self.window.range(self.window.len() - unacknowledged..).cloned().collect();
             acknowledged.clear();
             for (batch, result) in batches.iter().zip(self.send_valid(&batches).await) {
-                // Batches behind a failed one may be out of sequence.
-                if !self.partition.is_success(
-                    result.node,
-                    &format!("batch {}", batch.number),
-                    result.code,
-                ) {
-                    break;
+                // The batches behind a failed one are out of sequence, but their error must be retriable too.
+                let subject = format!("batch {}", batch.number);
+                if self.partition.is_success(result.node, &subject, result.code) {
+                    acknowledged.push(result);
                 }
-                acknowledged.push(result);
             }
             if acknowledged.len() == unacknowledged {
                 return acknowledged.split_off(unacknowledged - count);
