@@ -85,7 +85,7 @@ fn an_error_stores_nothing_and_spares_other_topics_and_clients() {
 }
 
 #[test]
-fn only_the_four_batches_behind_a_retriable_failure_get_a_retriable_error_for_their_gap() {
+fn only_the_four_batches_behind_a_retriable_failure_get_the_same_error() {
     let cluster = start();
     let node = cluster.node(1);
     let client = &mut connect(node);
@@ -93,8 +93,7 @@ fn only_the_four_batches_behind_a_retriable_failure_get_a_retriable_error_for_th
         |sequence| Code::try_from_code(codes(client, &produce(&["log"], Some(sequence)))[0]);
     assert_eq!(send(0), None);
     add(node, &json!({"request": "produce", "error": "NOT_LEADER_OR_FOLLOWER", "times": 1}));
-    assert_eq!(send(1), Some(Code::NotLeaderOrFollower));
-    assert_eq!([2, 3, 4, 5].map(&mut send), [Some(Code::NotEnoughReplicas); 4]);
+    assert_eq!([1, 2, 3, 4, 5].map(&mut send), [Some(Code::NotLeaderOrFollower); 5]);
     assert_eq!(send(6), Some(Code::OutOfOrderSequenceNumber));
     assert_eq!([1, 2, 3, 4, 5, 6].map(&mut send), [None; 6]);
     assert_eq!(node.partition("log", 0).high_watermark().0, 7);

@@ -5,7 +5,7 @@
 //! a new starting sequence number if no earlier batch on its connection is in flight or was rejected. Any other batch is
 //! only accepted if the partition already knows its producer.
 //!
-//! The batches behind a retriable failure are out of sequence, but get a retriable error too. After
+//! The batches behind a retriable failure are out of sequence, but get the same error. After
 //! `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka would resend its unacknowledged batches for all partitions in a new epoch,
 //! which duplicates those that were stored.
 
@@ -52,8 +52,8 @@ struct ProducerInFlightBatches {
     rejected: Option<(ProducerEpochAndSequence, Instant)>,
     /// The number of the cluster's latest recovery when that batch was rejected.
     recovery: u32,
-    /// How many more gaps in the sequence the latest retriable failure can explain.
-    expected_gaps: u8,
+    /// The code of the latest failure if that is retriable, and how many more gaps in the sequence it can explain.
+    transient_failure: Option<(Code, u8)>,
 }
 
 /// A batch's position in its producer's sequence.
@@ -121,15 +121,19 @@ impl ProducerInFlightBatches {
         self.rejected.filter(|(_, until)| now < *until).map(|(number, _)| number)
     }
 
-    /// Replaces the error for a gap in the sequence with a retriable one, if an earlier failure explains the gap.
+    /// Replaces the error for a gap in the sequence with that of the retriable failure which explains the gap.
     fn adjust_rejection(&mut self, rejection: &mut BatchRejection) {
-        if rejection.is_transient() {
-            self.expected_gaps = BATCHES_BEHIND_MAX;
-        } else if rejection.code == Code::OutOfOrderSequenceNumber && self.expected_gaps > 0 {
-            self.expected_gaps -= 1;
-            let message = "an earlier batch of this producer has failed; send both again, in order";
-            *rejection = BatchRejection::new(Code::NotEnoughReplicas, message.into());
-        }
+        self.transient_failure = match self.transient_failure {
+            _ if rejection.is_transient() => Some((rejection.code, BATCHES_BEHIND_MAX)),
+            Some((code, gaps @ 1..)) if rejection.code == Code::OutOfOrderSequenceNumber => {
+                let message =
+                    "an earlier batch of this producer has failed, and must be sent first";
+                *rejection = BatchRejection::new(code, message.into());
+                Some((code, gaps - 1))
+            }
+            // The producer must learn of a gap that no retry closes.
+            _ => None,
+        };
     }
 }
 
@@ -237,6 +241,23 @@ mod tests {
             assert_eq!(begun.may_resume, may_resume);
             begun.end(Some(&mut too_large()), now, || latest);
         }
+    }
+
+    #[test]
+    fn the_gap_behind_a_permanent_failure_is_reported() {
+        let pipelines = InFlightBatchTracker::default();
+        let now = Instant::now();
+        let reject = |sequence, code| {
+            let mut rejection = BatchRejection::new(code, String::new());
+            let begun = pipelines.begin(b"t", 0, &batch(7, sequence), now, || 0).unwrap();
+            begun.end(Some(&mut rejection), now, || 0);
+            rejection.code
+        };
+        let gap = Code::OutOfOrderSequenceNumber;
+        reject(10, Code::RequestTimedOut);
+        assert_eq!(reject(11, gap), Code::RequestTimedOut);
+        assert_eq!(reject(12, Code::MessageTooLarge), Code::MessageTooLarge);
+        assert_eq!(reject(13, gap), gap);
     }
 
     #[test]
