@@ -118,8 +118,9 @@ def check_added_pod() -> None:
 def check_upgrade_waits() -> None:
     """While a node is down, an upgrade stops no other."""
     before = pods()
-    flags = ["--timeout=15s", "--set=leaveBeforeScaleIn=false"]  # that job could fail first
-    assert not succeeds(DEPLOY / "ci/rollout", NAMESPACE, IMAGE, "missing", *flags)
+    flags = ["--timeout=30s", "--set=leaveBeforeScaleIn=false"]  # that job could fail first
+    restart = f"--set-string=podAnnotations.restart={time.time()}"
+    assert not succeeds(DEPLOY / "ci/rollout", NAMESPACE, IMAGE, "latest", restart, *flags)
     assert succeeds("kubectl", "get", "job/duramen-health")
     assert pods() == before, "a second pod was stopped"
 
