@@ -19,7 +19,7 @@ use std::time::Duration;
 pub const STALE_AFTER: Duration = Duration::from_secs(3);
 /// How long a connection may outlive the certificate with which a node accepted it.
 pub const ROTATION_GRACE: Duration = Duration::from_secs(2);
-const ADMIN: &str = "root";
+pub const ADMIN: &str = "root";
 /// The clients of Kafka's port and of the queue have their permissions from the cluster's policy.
 pub const APPLICATION_RULE: &str = "p, application, *, *";
 const GOSSIP_KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";

@@ -23,6 +23,7 @@ use super::denials::AuthDenialCounters;
 use super::quota::ClientQuotaIdentity;
 use super::sources::AuthFailureLimiter;
 use arc_swap::ArcSwapOption;
+use duramen_api::cluster_time::ClusterTime;
 use duramen_client::wire::peer::PeerProof;
 use duramen_metadata::access::{
     Action, AuditSink, AuditWriteCounts, BACKUPS, Denied, Gate, KeyFingerprint, Policies,
@@ -39,7 +40,7 @@ use passwords::{FailedSignIn, PasswordVerifier};
 use slog::{Discard, Logger, o};
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokens::TokenCache;
 use tokio::sync::Semaphore;
@@ -90,6 +91,8 @@ pub struct Authenticator {
     /// optional for clients.
     has_tls: bool,
     clock: Arc<dyn Clock>,
+    /// Tells whether the cluster has confirmed `clock`.
+    cluster_time: OnceLock<Arc<ClusterTime>>,
     audit: Option<Arc<dyn AuditSink>>,
     verified_tokens: Mutex<TokenCache>,
     /// For each cause of a token's rejection, the monotonic time from which it may be logged again.
@@ -128,6 +131,7 @@ impl Authenticator {
             proof,
             has_tls,
             clock,
+            cluster_time: OnceLock::new(),
             audit,
             verified_tokens: good,
             token_warnings_due: Mutex::default(),

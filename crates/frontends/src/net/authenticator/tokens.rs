@@ -2,6 +2,7 @@
 
 use super::{Authenticator, CallerAuthorizer, ProviderKeys};
 use arc_swap::ArcSwapOption;
+use duramen_api::cluster_time::ClusterTime;
 use duramen_metadata::access::{Denied, KeyFingerprint, TokenError, TokenKeys, VerifiedToken};
 use duramen_model::Timestamp;
 use duramen_model::released_texts::FETCH_PROVIDER_KEY;
@@ -127,6 +128,14 @@ impl Authenticator {
                 self.verified_tokens.lock().insert(token, verified.clone());
                 Ok(verified)
             }
+            Some(Err(TokenError::Expired | TokenError::TooEarly)) if self.may_have_wrong_time() => {
+                Err(Denied::NotKnownYet {
+                    subject: "the token's user".into(),
+                    reason:
+                        "the token is not valid by its clock, which the cluster has not confirmed"
+                            .into(),
+                })
+            }
             Some(Err(error)) => {
                 self.failures().record_failure(source, Some(token), self.clock.monotonic());
                 self.warn_of_rejected_token(error, source);
@@ -137,6 +146,20 @@ impl Authenticator {
                 reason: format!("it has not been able to {FETCH_PROVIDER_KEY} yet"),
             }),
         }
+    }
+
+    /// Makes the rejection of a token by its validity period retriable until the cluster has confirmed `time`. Clients
+    /// treat other rejections as final, and a node that has just started knows only its own clock.
+    #[doc(hidden)]
+    pub fn set_cluster_time(&self, time: &Arc<ClusterTime>) {
+        self.cluster_time.get_or_init(|| Arc::clone(time));
+    }
+
+    fn may_have_wrong_time(&self) -> bool {
+        // A node that has no policy yet may not know either that it has peers.
+        self.cluster_time
+            .get()
+            .is_some_and(|time| !time.is_confirmed() || self.gate.waits_for().is_some())
     }
 
     fn warn_of_rejected_token(&self, error: TokenError, source: IpAddr) {
