@@ -1,11 +1,12 @@
-//! Gives a minority of the nodes clocks that are far off, for a whole seed. No check allows for these errors, because the
-//! cluster's time must hide them.
+//! Gives a minority of the nodes clocks that are far off, for a whole seed. The cluster's time must hide these errors,
+//! so only the limit on future timestamps allows for them.
 
 use crate::cluster::Cluster;
 use crate::plan::{Shape, chance_for, pick};
 use crate::story;
 use duramen::testing::Chance;
 use duramen_sim::Machine;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 /// The name by which `--without` drops the wrong clocks.
 pub const CLOCKS: &str = "clocks";
@@ -16,6 +17,13 @@ const HOUR_MS: i64 = 3_600_000;
 const SEEDS_ONE_IN: u64 = 2;
 const ERRORS_MS: [i64; 5] =
     [HOUR_MS / 6, HOUR_MS, 2 * DAY_MS, 30 * DAY_MS, ERROR_DAYS_MAX * DAY_MS];
+
+static AHEAD_MS_MAX: AtomicI64 = AtomicI64::new(0);
+
+/// Returns how far the latest clock is ahead. A restarted node goes by that clock until the cluster's time is agreed.
+pub fn ahead_ms_max() -> i64 {
+    AHEAD_MS_MAX.load(Ordering::Relaxed)
+}
 
 #[derive(Debug, Clone, Copy)]
 pub struct WrongClocks {
@@ -38,6 +46,7 @@ impl WrongClocks {
             let offset_ms = pick(chance, &ERRORS_MS) * pick(chance, &[-1, 1]);
             story::say(format!("the clock of n{node} is off by {offset_ms} ms from now on"));
             story::count("wrong clocks", 1);
+            AHEAD_MS_MAX.fetch_max(offset_ms, Ordering::Relaxed);
             Machine::new(node).set_clock_offset(offset_ms);
         }
     }

@@ -7,7 +7,7 @@ use super::features::{HOUR_MS, now_ms};
 use super::{Acknowledgement, Partition, Pipelines};
 use crate::kafka::{Client, Connection, Target, frame_of, requests, response_in};
 use crate::plan::pick;
-use crate::{knobs, story};
+use crate::{clocks, knobs, story};
 use bytes::Bytes;
 use duramen::log::batch::{BatchBuilder, sequence_after};
 use duramen::model::Timestamp;
@@ -228,7 +228,7 @@ impl<'a> Producer<'a> {
             }
         };
         if matches!(kind, InvalidBatch::FutureTimestamp) {
-            record.timestamp = Timestamp(now_ms() + 2 * HOUR_MS);
+            record.timestamp = Timestamp(now_ms() + clocks::ahead_ms_max() + 2 * HOUR_MS);
         }
         let mut builder = BatchBuilder::new().with_producer(self.id, epoch, sequence);
         builder.push(&record).unwrap();
