@@ -481,14 +481,15 @@ async fn complete_without_response(
             };
             if let Some(BatchRejection { code, message, .. }) = refused {
                 let message = format!("records that are sent without acks were refused: {message}");
-                let is_transient = matches!(
+                // Other retriable errors, such as an unknown topic, are logged, since the producer cannot see them.
+                let is_outage = matches!(
                     code,
                     Code::NotLeaderOrFollower
                         | Code::LeaderNotAvailable
                         | Code::NotEnoughReplicas
                         | Code::RequestTimedOut
                 );
-                return Err(if is_transient {
+                return Err(if is_outage {
                     FatalRequestError::Unavailable(message)
                 } else {
                     FatalRequestError::Invalid(message)
