@@ -22,9 +22,9 @@ metadata:
 spec:
   backoffLimit: 3
   template:
-    {{- with pick . "checksum" }}
+    {{- with .checksum }}
     metadata:
-      annotations: {{ toJson . }}
+      annotations: {{ dict "checksum" . | toJson }}
     {{- end }}
     spec:
       restartPolicy: Never
