@@ -15,7 +15,7 @@ use duramen_frontends::peers::connection_pool::PeerConnectionPool;
 use duramen_frontends::storage::compaction::{CompactionApi, to_pb};
 use duramen_metadata::cluster::Topic;
 use duramen_metadata::knob;
-use duramen_model::{GroupId, NodeId, TopicId, TopicName, with_causes};
+use duramen_model::{Clock, GroupId, NodeId, TopicId, TopicName, with_causes};
 use futures_util::future::{BoxFuture, join_all};
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;

@@ -33,6 +33,11 @@ pub trait Clock: Send + Sync + fmt::Debug + 'static {
     /// Returns the wall-clock time. It may jump, so it is never used for decisions about waiting, leases or
     /// acknowledgements.
     fn wall(&self) -> Timestamp;
+    /// Returns whether something may expire by [`Clock::wall`]. A node that has peers must first hear from them.
+    #[doc(hidden)]
+    fn is_confirmed(&self) -> bool {
+        true
+    }
 }
 
 /// The machine's clocks.

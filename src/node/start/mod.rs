@@ -468,7 +468,6 @@ impl NodeStartupDeps {
         let logger = self.named_logger("node/access");
         let access =
             AccessControlManager::new(&self.settings, &self.data_dir, &self.clock, &audit, logger);
-        access.authenticator.set_cluster_time(self.partition_context.leadership.cluster_time());
         (audit, access)
     }
 

@@ -42,11 +42,6 @@ impl ClusterTime {
         }
     }
 
-    /// Returns whether data may expire by this clock. After its start, a member first has to hear from its peers.
-    pub fn is_confirmed(&self) -> bool {
-        matches!(self.update(|_, _| {}), TimeSource::Machine | TimeSource::Agreed { .. })
-    }
-
     /// Returns whether the clocks that this node knows are far apart, and too few to tell which of them is right.
     pub fn is_disputed(&self) -> bool {
         // A dispute begins with an update, but can end without one, when a report becomes too old.
@@ -131,5 +126,9 @@ impl Clock for ClusterTime {
         let now = self.local_time();
         let cluster = now.time_since(origin_ms);
         if now.wall.0.abs_diff(cluster.0) <= TOLERANCE_MS { now.wall } else { cluster }
+    }
+
+    fn is_confirmed(&self) -> bool {
+        matches!(self.update(|_, _| {}), TimeSource::Machine | TimeSource::Agreed { .. })
     }
 }

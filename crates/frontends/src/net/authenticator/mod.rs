@@ -23,7 +23,6 @@ use super::denials::AuthDenialCounters;
 use super::quota::ClientQuotaIdentity;
 use super::sources::AuthFailureLimiter;
 use arc_swap::ArcSwapOption;
-use duramen_api::cluster_time::ClusterTime;
 use duramen_client::wire::peer::PeerProof;
 use duramen_metadata::access::{
     Action, AuditSink, AuditWriteCounts, BACKUPS, Denied, Gate, KeyFingerprint, Policies,
@@ -40,7 +39,7 @@ use passwords::{FailedSignIn, PasswordVerifier};
 use slog::{Discard, Logger, o};
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokens::TokenCache;
 use tokio::sync::Semaphore;
@@ -91,8 +90,6 @@ pub struct Authenticator {
     /// optional for clients.
     has_tls: bool,
     clock: Arc<dyn Clock>,
-    /// Tells whether the cluster has confirmed `clock`.
-    cluster_time: OnceLock<Arc<ClusterTime>>,
     audit: Option<Arc<dyn AuditSink>>,
     verified_tokens: Mutex<TokenCache>,
     /// For each cause of a token's rejection, the monotonic time from which it may be logged again.
@@ -131,7 +128,6 @@ impl Authenticator {
             proof,
             has_tls,
             clock,
-            cluster_time: OnceLock::new(),
             audit,
             verified_tokens: good,
             token_warnings_due: Mutex::default(),
@@ -490,16 +486,15 @@ impl CallerAuthorizer {
         else {
             return Ok(());
         };
-        let is_over = authenticator.clock.wall() >= *until;
-        let is_trusted = || authenticator.token_keys.hold(key);
-        let reason = match () {
-            () if is_over => TokenError::Expired.to_string(),
-            () if !is_trusted() => {
-                format!("{THE_TOKEN}'s key is not trusted any more: get a new token")
-            }
-            () => return Ok(()),
+        let denied = if authenticator.clock.wall() >= *until {
+            authenticator.token_denial(TokenError::Expired)
+        } else if !authenticator.token_keys.hold(key) {
+            let reason = format!("{THE_TOKEN}'s key is not trusted any more: get a new token");
+            Denied::Unauthenticated(reason)
+        } else {
+            return Ok(());
         };
-        if authenticator.gate.is_open() { Ok(()) } else { Err(Denied::Unauthenticated(reason)) }
+        if authenticator.gate.is_open() { Ok(()) } else { Err(denied) }
     }
 
     /// Checks that the caller has a permission.

@@ -2,7 +2,6 @@
 
 use super::{Authenticator, CallerAuthorizer, ProviderKeys};
 use arc_swap::ArcSwapOption;
-use duramen_api::cluster_time::ClusterTime;
 use duramen_metadata::access::{Denied, KeyFingerprint, TokenError, TokenKeys, VerifiedToken};
 use duramen_model::Timestamp;
 use duramen_model::released_texts::FETCH_PROVIDER_KEY;
@@ -128,18 +127,13 @@ impl Authenticator {
                 self.verified_tokens.lock().insert(token, verified.clone());
                 Ok(verified)
             }
-            Some(Err(TokenError::Expired | TokenError::TooEarly)) if self.may_have_wrong_time() => {
-                Err(Denied::NotKnownYet {
-                    subject: "the token's user".into(),
-                    reason:
-                        "the token is not valid by its clock, which the cluster has not confirmed"
-                            .into(),
-                })
-            }
             Some(Err(error)) => {
-                self.failures().record_failure(source, Some(token), self.clock.monotonic());
-                self.warn_of_rejected_token(error, source);
-                Err(Denied::Unauthenticated(error.to_string()))
+                let denied = self.token_denial(error);
+                if matches!(denied, Denied::Unauthenticated(_)) {
+                    self.failures().record_failure(source, Some(token), self.clock.monotonic());
+                    self.warn_of_rejected_token(error, source);
+                }
+                Err(denied)
             }
             None => Err(Denied::NotKnownYet {
                 subject: "the token's user".into(),
@@ -148,18 +142,19 @@ impl Authenticator {
         }
     }
 
-    /// Makes the rejection of a token by its validity period retriable until the cluster has confirmed `time`. Clients
-    /// treat other rejections as final, and a node that has just started knows only its own clock.
-    #[doc(hidden)]
-    pub fn set_cluster_time(&self, time: &Arc<ClusterTime>) {
-        self.cluster_time.get_or_init(|| Arc::clone(time));
-    }
-
-    fn may_have_wrong_time(&self) -> bool {
+    /// Returns the denial for a token that this node finds invalid. Clients treat [`Denied::Unauthenticated`] as final,
+    /// so a rejection that may only be due to this node's clock is retriable instead.
+    pub(super) fn token_denial(&self, error: TokenError) -> Denied {
+        let is_due_to_time = matches!(error, TokenError::Expired | TokenError::TooEarly);
         // A node that has no policy yet may not know either that it has peers.
-        self.cluster_time
-            .get()
-            .is_some_and(|time| !time.is_confirmed() || self.gate.waits_for().is_some())
+        if is_due_to_time && (!self.clock.is_confirmed() || self.gate.waits_for().is_some()) {
+            return Denied::NotKnownYet {
+                subject: "the token's user".into(),
+                reason: "the token is not valid by its clock, which the cluster has not confirmed"
+                    .into(),
+            };
+        }
+        Denied::Unauthenticated(error.to_string())
     }
 
     fn warn_of_rejected_token(&self, error: TokenError, source: IpAddr) {
@@ -186,4 +181,92 @@ impl CallerAuthorizer {
 fn bearer_token(header: &[u8]) -> Option<&str> {
     let (scheme, token) = std::str::from_utf8(header).ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::net::authenticator::{Credentials, INTERNAL};
+    use duramen_client::wire::peer::PeerProof;
+    use duramen_metadata::access::{
+        Action, Gate, Policies, PolicyState, RequiredTokenClaims, SigningKeys,
+        TokenSigningAlgorithm, new_token,
+    };
+    use duramen_model::{Caller, Clock, ManualClock};
+    use slog::{Discard, Logger, o};
+    use std::net::SocketAddr;
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    #[derive(Debug)]
+    struct ConfirmableClock {
+        time: ManualClock,
+        is_confirmed: AtomicBool,
+    }
+
+    impl Clock for ConfirmableClock {
+        fn monotonic(&self) -> Duration {
+            self.time.monotonic()
+        }
+
+        fn wall(&self) -> Timestamp {
+            self.time.wall()
+        }
+
+        fn is_confirmed(&self) -> bool {
+            self.is_confirmed.load(Ordering::Relaxed)
+        }
+    }
+
+    fn policies(cluster: PolicyState) -> Policies {
+        Policies { cluster, admins: ["root".into()].into(), ..Policies::default() }
+    }
+
+    #[test]
+    fn an_expiry_is_final_only_at_a_node_that_has_the_clusters_time_and_policy() {
+        let key = SigningKeys::generate(TokenSigningAlgorithm::Hs256, "test").unwrap();
+        let claims = RequiredTokenClaims::default();
+        let issued_at = Timestamp(1_700_000_000_000);
+        let token = new_token(&key, "root", &claims, issued_at, HOUR).unwrap();
+        let header = format!("Bearer {token}");
+        let file = ArcSwapOption::from_pointee(TokenKeys::read(&key.for_nodes(), claims).unwrap());
+        let clock = Arc::new(ConfirmableClock {
+            time: ManualClock::at(issued_at),
+            is_confirmed: AtomicBool::new(false),
+        });
+        let gate = Gate::new(policies(PolicyState::Unknown("starting".into())));
+        let authenticator = Authenticator::new(
+            gate.clone(),
+            Arc::new(TrustedTokenKeys { file, provider: None }),
+            PeerProof::default(),
+            false,
+            Arc::clone(&clock) as Arc<dyn Clock>,
+            None,
+            Logger::root(Discard, o!()),
+        );
+        let authenticate = || {
+            let credentials =
+                Credentials { authorization: Some(header.as_bytes()), ..Credentials::default() };
+            let peer = SocketAddr::from(([127, 0, 0, 1], 1));
+            authenticator.authenticate(credentials, &Caller::nobody(), peer, (&INTERNAL, ""))
+        };
+        // An administrator must be able to work at a node that hears no peer.
+        let stream = authenticate().unwrap();
+        assert_eq!(stream.check(Action::Consume, "log"), Ok(()));
+
+        clock.time.advance(2 * HOUR);
+        for (has_time, has_policy) in [(false, false), (true, false), (false, true), (true, true)] {
+            clock.is_confirmed.store(has_time, Ordering::Relaxed);
+            let state = if has_policy { PolicyState::Broken } else { PolicyState::Unknown };
+            gate.set(policies(state("only administrators are permitted".into())));
+            for result in [authenticate().map(drop), stream.check(Action::Consume, "log")] {
+                match result {
+                    Err(Denied::Unauthenticated(_)) if has_time && has_policy => {}
+                    Err(Denied::NotKnownYet { .. }) if !(has_time && has_policy) => {}
+                    other => panic!("time: {has_time}, policy: {has_policy}: {other:?}"),
+                }
+            }
+        }
+    }
 }
