@@ -39,7 +39,11 @@ impl CallMethodAndTraceContext {
 /// Extracts the credentials from a request's headers.
 pub fn credentials(headers: &HeaderMap) -> Credentials<'_> {
     let authorization = headers.get(AUTHORIZATION).map(HeaderValue::as_bytes);
-    Credentials { authorization, password: None, node_proof: PeerProof::shown_in(headers) }
+    Credentials {
+        authorization,
+        node_proof: PeerProof::shown_in(headers),
+        ..Credentials::default()
+    }
 }
 
 /// Returns the request's `authorization` header if it uses Basic authentication.

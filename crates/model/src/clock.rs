@@ -38,6 +38,11 @@ pub trait Clock: Send + Sync + fmt::Debug + 'static {
     fn is_confirmed(&self) -> bool {
         true
     }
+    /// Returns whether [`Clock::wall`] is only this machine's time, because the node has heard none of its peers.
+    #[doc(hidden)]
+    fn is_unchecked(&self) -> bool {
+        false
+    }
 }
 
 /// The machine's clocks.

@@ -62,6 +62,8 @@ pub(super) enum TimeSource {
     Unconfirmed {
         origin_ms: i64,
         is_disputed: bool,
+        /// Whether the node knows no clock but its own.
+        is_unchecked: bool,
     },
 }
 
@@ -99,6 +101,10 @@ impl LocalTime {
 impl TimeSource {
     pub fn is_disputed(self) -> bool {
         matches!(self, Self::Unconfirmed { is_disputed: true, .. })
+    }
+
+    pub fn is_unchecked(self) -> bool {
+        matches!(self, Self::Unconfirmed { is_unchecked: true, .. })
     }
 }
 
@@ -152,6 +158,7 @@ impl ClockAgreement {
             None => TimeSource::Unconfirmed {
                 origin_ms: latest,
                 is_disputed: latest.abs_diff(origins[0]) > DISPUTE_MS_MIN,
+                is_unchecked: origins.len() == 1,
             },
         }
     }

@@ -30,6 +30,7 @@ pub struct ClusterTime {
     /// The cluster's time at which the machine's monotonic clock was zero.
     origin_ms: AtomicI64,
     was_disputed: AtomicBool,
+    is_unchecked: AtomicBool,
 }
 
 impl ClusterTime {
@@ -39,6 +40,7 @@ impl ClusterTime {
             agreement: Mutex::default(),
             origin_ms: AtomicI64::new(NO_ORIGIN),
             was_disputed: AtomicBool::new(false),
+            is_unchecked: AtomicBool::new(false),
         }
     }
 
@@ -109,6 +111,7 @@ impl ClusterTime {
         };
         self.was_disputed.store(source.is_disputed(), Ordering::Release);
         self.origin_ms.store(origin_ms, Ordering::Release);
+        self.is_unchecked.store(source.is_unchecked(), Ordering::Release);
         source
     }
 }
@@ -130,5 +133,9 @@ impl Clock for ClusterTime {
 
     fn is_confirmed(&self) -> bool {
         matches!(self.update(|_, _| {}), TimeSource::Machine | TimeSource::Agreed { .. })
+    }
+
+    fn is_unchecked(&self) -> bool {
+        self.is_unchecked.load(Ordering::Acquire)
     }
 }

@@ -40,8 +40,9 @@ impl TestNode {
 fn a_node_with_a_wrong_clock_takes_the_time_of_the_majority() {
     for days in [-365, 2] {
         let node = TestNode::new(3, days);
-        assert!(!node.time.is_confirmed());
+        assert!(!node.time.is_confirmed() && node.time.is_unchecked());
         node.hear(2, 0);
+        assert!(!node.time.is_unchecked());
         assert!(!node.time.is_confirmed() && node.time.is_disputed());
         assert_eq!(node.days_ahead(), days.max(0), "new records must not look old");
         node.hear(3, 0);
@@ -90,8 +91,9 @@ fn delayed_reports_do_not_set_the_time_back_but_a_majority_of_clocks_does() {
 #[test]
 fn a_single_node_and_a_cluster_with_older_nodes_use_their_own_clocks() {
     let node = TestNode::new(1, 2);
-    assert!(node.time.is_confirmed());
+    assert!(node.time.is_confirmed() && !node.time.is_unchecked());
     node.time.update(|agreement, _| agreement.set_cluster(3, true));
+    assert!(!node.time.is_unchecked());
     node.hear(2, 0);
     node.hear(3, 0);
     assert!(node.time.is_confirmed());

@@ -66,8 +66,11 @@ pub async fn admit(
         Some(header) => Some(authenticator.check_basic(header.as_bytes(), peer).await),
         None => None,
     };
-    let credentials =
-        Credentials { password: password_result.as_ref(), ..credentials(request.headers()) };
+    let credentials = Credentials {
+        password: password_result.as_ref(),
+        is_for_metrics: path == METRICS,
+        ..credentials(request.headers())
+    };
     let admitted =
         authenticator.authenticate(credentials, &caller, peer, call_info).and_then(|auth| {
             // Reject a node-only certificate, except that nodes may read metrics while access control is off.

@@ -10,6 +10,8 @@ mod passwords;
 mod provider_keys;
 mod sign_in;
 mod start;
+#[cfg(test)]
+mod tests;
 mod tokens;
 
 pub use cached_permissions::CachedPermissions;
@@ -74,6 +76,8 @@ pub struct Credentials<'r> {
     pub password: Option<&'r PasswordCheckResult>,
     /// The secret with which a caller proves that it is a node with the same `gossip.key`.
     pub node_proof: Option<&'r [u8]>,
+    /// Whether the request only reads `/metrics`, which stays available at a node that hears no peer.
+    pub is_for_metrics: bool,
 }
 
 /// The current keys that verify tokens.
@@ -216,7 +220,8 @@ impl Authenticator {
                 user.name
             }),
             (None, Some(header)) => {
-                self.verify_token(header, peer.ip()).map_err(FailedSignIn::from).map(|token| {
+                let token = self.accept_token(header, peer.ip(), credentials.is_for_metrics);
+                token.map_err(FailedSignIn::from).map(|token| {
                     auth.token = Some((token.until, token.key));
                     token.subject
                 })
@@ -368,13 +373,6 @@ impl CallerAuthorizer {
     /// Returns whether another node makes the request on this client's behalf.
     pub fn is_relayed(&self) -> bool {
         self.is_relayed
-    }
-
-    /// Returns the token's remaining lifetime, or `None` without a token.
-    pub fn token_lifetime(&self) -> Option<Duration> {
-        let (authenticator, (until, _)) = self.authenticator.as_ref().zip(self.token.as_ref())?;
-        let left = until.0 - authenticator.clock.wall().0;
-        Some(Duration::from_millis(left.max(0) as u64))
     }
 
     /// Returns the client whose quota to charge, or `None` if another node or this process made the request.

@@ -2,7 +2,9 @@
 
 use super::{Authenticator, CallerAuthorizer, ProviderKeys};
 use arc_swap::ArcSwapOption;
-use duramen_metadata::access::{Denied, KeyFingerprint, TokenError, TokenKeys, VerifiedToken};
+use duramen_metadata::access::{
+    Denied, KeyFingerprint, STALE_POLICY, TokenError, TokenKeys, VerifiedToken,
+};
 use duramen_model::Timestamp;
 use duramen_model::released_texts::FETCH_PROVIDER_KEY;
 use http::HeaderMap;
@@ -19,6 +21,9 @@ const TOKENS_MAX: usize = 4096;
 const CACHE_BYTES_MAX: usize = 16 << 20;
 /// The minimum time between two warnings about tokens that were rejected for the same cause.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// The maximum lifetime that a node reports for a token while its clock is unchecked. If that clock is behind, a Kafka
+/// client would otherwise re-authenticate only after its token has expired.
+const UNCHECKED_LIFETIME_MAX: Duration = Duration::from_secs(2);
 
 /// The keys that verify tokens. Each of the two sources has its own issuer, and works without the other.
 #[derive(Debug, Default)]
@@ -100,11 +105,25 @@ impl Authenticator {
         keys.map_or(Duration::ZERO, |keys| keys.age(self.clock.wall()))
     }
 
-    pub(super) fn verify_token(
+    /// Verifies a token. A clock that is behind would admit expired tokens, so a node that has heard no peer since its
+    /// start accepts only those that are needed during an outage: an administrator's, and one for `/metrics`.
+    pub(super) fn accept_token(
         &self,
         header: &[u8],
         source: IpAddr,
+        is_for_metrics: bool,
     ) -> Result<VerifiedToken, Denied> {
+        let token = self.verify_token(header, source)?;
+        // A gate that still waits for its policy denies the request itself, and one that is open needs no token.
+        let could_grant = || !self.gate.is_open() && self.gate.waits_for().is_none();
+        let is_needed_in_outage = || is_for_metrics || self.gate.is_admin(&token.subject);
+        if self.clock.is_unchecked() && could_grant() && !is_needed_in_outage() {
+            return Err(not_known_yet("it has not heard the time from another node".into()));
+        }
+        Ok(token)
+    }
+
+    fn verify_token(&self, header: &[u8], source: IpAddr) -> Result<VerifiedToken, Denied> {
         let unauthenticated = |what: &str| Denied::Unauthenticated(what.into());
         let keys = &self.token_keys;
         if keys.provider.is_none() && keys.file.load().is_none() {
@@ -135,10 +154,7 @@ impl Authenticator {
                 }
                 Err(denied)
             }
-            None => Err(Denied::NotKnownYet {
-                subject: "the token's user".into(),
-                reason: format!("it has not been able to {FETCH_PROVIDER_KEY} yet"),
-            }),
+            None => Err(not_known_yet(format!("it has not been able to {FETCH_PROVIDER_KEY} yet"))),
         }
     }
 
@@ -146,13 +162,11 @@ impl Authenticator {
     /// so a rejection that may only be due to this node's clock is retriable instead.
     pub(super) fn token_denial(&self, error: TokenError) -> Denied {
         let is_due_to_time = matches!(error, TokenError::Expired | TokenError::TooEarly);
-        // A node that has no policy yet may not know either that it has peers.
-        if is_due_to_time && (!self.clock.is_confirmed() || self.gate.waits_for().is_some()) {
-            return Denied::NotKnownYet {
-                subject: "the token's user".into(),
-                reason: "the token is not valid by its clock, which the cluster has not confirmed"
-                    .into(),
-            };
+        // A node that has had no policy since its start may not know either that it has peers.
+        let is_starting = || self.gate.waits_for().is_some_and(|reason| reason != STALE_POLICY);
+        if is_due_to_time && (!self.clock.is_confirmed() || is_starting()) {
+            let reason = "the token is not valid by its clock, which the cluster has not confirmed";
+            return not_known_yet(reason.into());
         }
         Denied::Unauthenticated(error.to_string())
     }
@@ -169,6 +183,15 @@ impl Authenticator {
 }
 
 impl CallerAuthorizer {
+    /// Returns how long the token can be relied on, or `None` without a token.
+    pub fn token_lifetime(&self) -> Option<Duration> {
+        let (authenticator, (until, _)) = self.authenticator.as_ref().zip(self.token.as_ref())?;
+        let clock = &authenticator.clock;
+        let limit = if clock.is_unchecked() { UNCHECKED_LIFETIME_MAX } else { Duration::MAX };
+        let left_ms = until.0.saturating_sub(clock.wall().0).max(0);
+        Some(Duration::from_millis(left_ms as u64).min(limit))
+    }
+
     /// See [`Authenticator::wait_for_key_of`].
     pub async fn wait_for_key_of(&self, token: &str) {
         if let Some(authenticator) = &self.authenticator {
@@ -177,96 +200,12 @@ impl CallerAuthorizer {
     }
 }
 
+fn not_known_yet(reason: String) -> Denied {
+    Denied::NotKnownYet { subject: "the token's user".into(), reason }
+}
+
 /// Returns the token in the value of an `authorization` header.
 fn bearer_token(header: &[u8]) -> Option<&str> {
     let (scheme, token) = std::str::from_utf8(header).ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::net::authenticator::{Credentials, INTERNAL};
-    use duramen_client::wire::peer::PeerProof;
-    use duramen_metadata::access::{
-        Action, Gate, Policies, PolicyState, RequiredTokenClaims, SigningKeys,
-        TokenSigningAlgorithm, new_token,
-    };
-    use duramen_model::{Caller, Clock, ManualClock};
-    use slog::{Discard, Logger, o};
-    use std::net::SocketAddr;
-    use std::sync::atomic::{AtomicBool, Ordering};
-
-    const HOUR: Duration = Duration::from_secs(3600);
-
-    #[derive(Debug)]
-    struct ConfirmableClock {
-        time: ManualClock,
-        is_confirmed: AtomicBool,
-    }
-
-    impl Clock for ConfirmableClock {
-        fn monotonic(&self) -> Duration {
-            self.time.monotonic()
-        }
-
-        fn wall(&self) -> Timestamp {
-            self.time.wall()
-        }
-
-        fn is_confirmed(&self) -> bool {
-            self.is_confirmed.load(Ordering::Relaxed)
-        }
-    }
-
-    fn policies(cluster: PolicyState) -> Policies {
-        Policies { cluster, admins: ["root".into()].into(), ..Policies::default() }
-    }
-
-    #[test]
-    fn an_expiry_is_final_only_at_a_node_that_has_the_clusters_time_and_policy() {
-        let key = SigningKeys::generate(TokenSigningAlgorithm::Hs256, "test").unwrap();
-        let claims = RequiredTokenClaims::default();
-        let issued_at = Timestamp(1_700_000_000_000);
-        let token = new_token(&key, "root", &claims, issued_at, HOUR).unwrap();
-        let header = format!("Bearer {token}");
-        let file = ArcSwapOption::from_pointee(TokenKeys::read(&key.for_nodes(), claims).unwrap());
-        let clock = Arc::new(ConfirmableClock {
-            time: ManualClock::at(issued_at),
-            is_confirmed: AtomicBool::new(false),
-        });
-        let gate = Gate::new(policies(PolicyState::Unknown("starting".into())));
-        let authenticator = Authenticator::new(
-            gate.clone(),
-            Arc::new(TrustedTokenKeys { file, provider: None }),
-            PeerProof::default(),
-            false,
-            Arc::clone(&clock) as Arc<dyn Clock>,
-            None,
-            Logger::root(Discard, o!()),
-        );
-        let authenticate = || {
-            let credentials =
-                Credentials { authorization: Some(header.as_bytes()), ..Credentials::default() };
-            let peer = SocketAddr::from(([127, 0, 0, 1], 1));
-            authenticator.authenticate(credentials, &Caller::nobody(), peer, (&INTERNAL, ""))
-        };
-        // An administrator must be able to work at a node that hears no peer.
-        let stream = authenticate().unwrap();
-        assert_eq!(stream.check(Action::Consume, "log"), Ok(()));
-
-        clock.time.advance(2 * HOUR);
-        for (has_time, has_policy) in [(false, false), (true, false), (false, true), (true, true)] {
-            clock.is_confirmed.store(has_time, Ordering::Relaxed);
-            let state = if has_policy { PolicyState::Broken } else { PolicyState::Unknown };
-            gate.set(policies(state("only administrators are permitted".into())));
-            for result in [authenticate().map(drop), stream.check(Action::Consume, "log")] {
-                match result {
-                    Err(Denied::Unauthenticated(_)) if has_time && has_policy => {}
-                    Err(Denied::NotKnownYet { .. }) if !(has_time && has_policy) => {}
-                    other => panic!("time: {has_time}, policy: {has_policy}: {other:?}"),
-                }
-            }
-        }
-    }
 }
