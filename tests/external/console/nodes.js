@@ -61,6 +61,11 @@ export class Nodes {
     ).toPass({ timeout: 30_000 });
   }
 
+  /** Waits until the cluster is whole. Before that, new partitions may avoid a node that has just joined. */
+  untilHealthy() {
+    this.run(`cluster health --exit-when-healthy --nodes ${this.urls.length}`);
+  }
+
   /** Creates the keys for tokens, and returns the flag that has a node accept them. */
   tokenKeys() {
     this.run("token keys --new issuer.json");
@@ -88,8 +93,9 @@ export class Nodes {
 
   /** Creates a little of everything. Order N of 3,000 is in partition N % 3, and from N seconds after 2025 began. */
   async fill(topicFlags = "") {
+    this.untilHealthy();
     this.run(`topic create orders --partitions 3 ${topicFlags}`.trim());
-    this.run("cluster health --exit-when-healthy");
+    this.untilHealthy();
     const orders = Array.from({ length: 3000 }, (_, order) => ({
       key: `customer-${order % 300}`,
       value: JSON.stringify({

@@ -115,6 +115,7 @@ test("the console shows the whole cluster, and names the nodes that it cannot re
   nodes.nodeEnv.DURAMEN_ALERTS_INTERVAL = "200ms";
   await nodes.start();
   await nodes.start();
+  nodes.untilHealthy();
   // More than any disk has, so that only this node pages.
   nodes.nodeEnv.DURAMEN_LOG_RESERVE_FREE_BYTES = "1000TiB";
   await nodes.start();
