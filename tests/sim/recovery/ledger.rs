@@ -42,6 +42,7 @@ pub struct Read {
     pub log: usize,
     pub offsets: Range<i64>,
     pub records: Records,
+    pub ended_at: Duration,
 }
 
 /// The exceptions that apply to one recovered partition.
@@ -85,11 +86,12 @@ impl Ledger {
         self.gaps.get(&log).is_some_and(|gap| gap.lost.contains(&offset))
     }
 
-    /// Checks the committed records of all [`LOGS`], while no transaction is open.
-    pub fn check(&self, logs: &[Records]) -> CheckResult {
+    /// Checks the committed records of all [`LOGS`], while no transaction is open. They were copied from `copied_from`
+    /// on. A consumer that read later may have got an abandoned write that the copy lacks.
+    pub fn check(&self, logs: &[Records], copied_from: Duration) -> CheckResult {
         self.check_visible_records(logs)?;
         self.check_acknowledged_records(logs)?;
-        self.check_reads(logs)
+        self.check_reads(logs, copied_from)
     }
 
     pub fn check_duplicates(&self, logs: &[Records]) -> CheckResult {
@@ -150,8 +152,9 @@ impl Ledger {
         Ok(())
     }
 
-    fn check_reads(&self, logs: &[Records]) -> CheckResult {
-        for Read { log, offsets, records } in &self.reads {
+    fn check_reads(&self, logs: &[Records], copied_from: Duration) -> CheckResult {
+        let earlier_reads = self.reads.iter().filter(|read| read.ended_at <= copied_from);
+        for Read { log, offsets, records, .. } in earlier_reads {
             for (&offset, &number) in records {
                 let may_be_dropped =
                     self.gaps.contains_key(log) && self.is_named(&self.writes[number]);

@@ -175,6 +175,8 @@ impl RecoveryPlan {
         }
         story::say("the load has ended");
         scenario::check(cluster, &clients).await;
+        // This also judges what the consumers have read during those checks.
+        within(PATIENCE, "everything can be read", logs.read_and_check()).await;
     }
 
     async fn lose_and_recover(&self, logs: &Logs, clients: &[Box<dyn Workload>]) {

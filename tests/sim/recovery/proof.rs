@@ -25,7 +25,7 @@ fn example() -> Ledger {
 
 fn broken_rule(ledger: &Ledger, records: &[(i64, usize)]) -> Option<&'static str> {
     let logs: [Records; 1] = [records.iter().copied().collect()];
-    ledger.check(&logs).and(ledger.check_duplicates(&logs)).err().map(|(rule, _)| rule)
+    ledger.check(&logs, LATE).and(ledger.check_duplicates(&logs)).err().map(|(rule, _)| rule)
 }
 
 fn prove_records() {
@@ -40,8 +40,13 @@ fn prove_records() {
     ledger.gaps.clear();
     assert_eq!(broken_rule(&ledger, &[(0, 0)]), Some(KEPT));
     assert_eq!(broken_rule(&ledger, &[(0, 0), (1, 1), (2, 1)]), Some(NO_DUPLICATES));
-    ledger.reads.push(Read { log: 0, offsets: 0..2, records: [(1, 1)].into() });
+    ledger.reads.push(Read { log: 0, offsets: 0..2, records: [(1, 1)].into(), ended_at: LATE });
     assert_eq!(broken_rule(&ledger, &[(0, 0), (1, 1)]), Some(NO_SKIPS));
+
+    for (ended_at, rule) in [(LATE, Some(KEPT)), (LATE + EARLY, None)] {
+        ledger.reads = vec![Read { log: 0, offsets: 2..3, records: [(2, 2)].into(), ended_at }];
+        assert_eq!(broken_rule(&ledger, &[(0, 0), (1, 1)]), rule);
+    }
 }
 
 fn prove_transactions() {

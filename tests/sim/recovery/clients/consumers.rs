@@ -120,7 +120,12 @@ impl Consumer {
         let from = self.position.get();
         match fetch(client, partition, from, Isolation::Committed).await {
             Ok((values, next)) => {
-                let read = Read { log: self.log, offsets: from..next, records: numbers_in(values) };
+                let read = Read {
+                    log: self.log,
+                    offsets: from..next,
+                    records: numbers_in(values),
+                    ended_at: elapsed(),
+                };
                 self.logs.ledger.borrow_mut().reads.push(read);
                 self.position.set(next);
             }

@@ -23,6 +23,7 @@ use duramen::log::batch::Compression;
 use duramen::model::{Clock, Record, SystemClock};
 use duramen::testing::Chance;
 use duramen::wire::pb::duramen::v1 as pb;
+use duramen_sim::elapsed;
 use futures_util::future::join_all;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -122,6 +123,14 @@ impl Logs {
         }
     }
 
+    /// Reads all committed records, and checks them against the ledger.
+    pub async fn read_and_check(&self) -> Vec<Records> {
+        let began = elapsed();
+        let logs = read_logs(Client::new(&self.cluster)).await;
+        report(self.ledger.borrow().check(&logs, began));
+        logs
+    }
+
     async fn write(
         &self,
         client: &mut Client,
@@ -177,6 +186,14 @@ async fn list_offset(client: &mut Client, (topic, index): Partition, timestamp: 
     let target = Target::Partition(topic, index);
     let response = client.ask(&target, request, |it| it.topics[0].partitions[0].error_code).await;
     response.unwrap_or_else(|code| panic!("{target:?}: {code}")).topics[0].partitions[0].offset
+}
+
+async fn read_logs(mut client: Client) -> Vec<Records> {
+    let mut logs = Vec::new();
+    for partition in LOGS {
+        logs.push(numbers_in(read_all(&mut client, partition).await));
+    }
+    logs
 }
 
 /// Reads all committed values up to the present end, and so waits for open transactions.

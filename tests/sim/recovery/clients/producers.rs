@@ -1,7 +1,7 @@
 //! An idempotent producer for each partition, and the final checks of all replicas, the table and the object store.
 
 use super::{
-    KEYS, LOGS, Logs, TABLE, TIERED, UNREPLICATED, key_of, new_producer, numbers_in, read_all,
+    KEYS, LOGS, Logs, TABLE, TIERED, UNREPLICATED, key_of, new_producer, numbers_in, read_logs,
 };
 use crate::cluster::{ANSWER_MAX, connect, replica_nodes, status};
 use crate::kafka::Client;
@@ -66,8 +66,7 @@ impl Workload for Producers {
     fn check(&self) -> Step<'_> {
         Box::pin(async {
             let cluster = &self.logs.cluster;
-            let logs = read_logs(Client::new(cluster)).await;
-            report(self.logs.ledger.borrow().check(&logs));
+            let logs = self.logs.read_and_check().await;
             if !FORGETFUL_KNOBS.into_iter().any(knobs::is_shrunk) {
                 report(self.logs.ledger.borrow().check_duplicates(&logs));
             }
@@ -85,7 +84,7 @@ impl Workload for Producers {
         let node = restored.node;
         Box::pin(async move {
             let logs = read_logs(Client::through(move || node)).await;
-            if let Err((rule, detail)) = self.logs.ledger.borrow().check(&logs) {
+            if let Err((rule, detail)) = self.logs.ledger.borrow().check(&logs, restored.began) {
                 story::broken(&format!("in a backup, {rule}"), detail);
             }
         })
@@ -162,14 +161,6 @@ impl Producers {
         let first_new = self.logs.ledger.borrow().gaps.get(&TIERED).map_or(0, |gap| gap.lost.end);
         if end as i64 > first_new { Ok(()) } else { Err(format!("the objects end at {end}")) }
     }
-}
-
-async fn read_logs(mut client: Client) -> Vec<Records> {
-    let mut logs = Vec::new();
-    for partition in LOGS {
-        logs.push(numbers_in(read_all(&mut client, partition).await));
-    }
-    logs
 }
 
 fn newest_offset(records: &Records, key: usize) -> Option<i64> {
