@@ -6,7 +6,9 @@ use crate::options::Options;
 use crate::plan::{Plan, up_to};
 use crate::story::{self, LogFilter, PendingOperation};
 use crate::workloads::{BACKUPS, RESTORES, Step, Workload};
-use crate::{agreement, counters, coverage, faults, knobs, regressions, rights, slow_links};
+use crate::{
+    agreement, clocks, counters, coverage, faults, knobs, regressions, rights, slow_links,
+};
 use duramen::testing::Chance;
 use duramen_sim::Machine;
 use futures_util::future::join_all;
@@ -190,7 +192,7 @@ async fn cut_off_one_node(plan: &Plan, cluster: &Cluster, progress: Step<'_>) {
     if plan.workloads.iter().any(|(kind, _)| [BACKUPS, RESTORES].contains(&kind.name)) {
         within(PATIENCE, "a new topic gets all its replicas", cluster.until_replicated()).await;
     }
-    let node = cluster.any_node();
+    let node = clocks::node_with_unsaved_error(cluster).unwrap_or_else(|| cluster.any_node());
     story::say(format!("all is healed, but n{node} is cut off"));
     let _cut = cluster.cuts.cut(faults::network::links_of(cluster, node));
     // Requests that reach the node before its leaders step down leave entries that it must truncate later.
