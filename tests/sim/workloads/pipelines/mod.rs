@@ -17,7 +17,7 @@ pub use features::CODECS;
 pub use proof::prove;
 
 use super::{Kind, Restored, Step, Workload};
-use crate::cluster::{Cluster, machine_of};
+use crate::cluster::Cluster;
 use crate::plan::chance_for;
 use crate::story;
 use admin::AdminClient;
@@ -171,19 +171,8 @@ impl Workload for Pipelines {
 
     fn check(&self) -> Step<'_> {
         Box::pin(async {
-            let status = self.cluster.until_whole().await;
-            let topic = status.topics.iter().find(|topic| topic.name == self.topic).unwrap();
             for partition in &self.partitions {
-                let replicas = &topic.partitions[partition.index].replicas;
-                let nodes: Vec<_> =
-                    replicas.iter().map(|replica| machine_of(&status, replica.node)).collect();
-                if self.features.storage == Storage::Tiered {
-                    self.check_objects(partition, &nodes).await;
-                }
-                let checks = replicas.iter().zip(nodes).map(|(replica, node)| {
-                    self.check_replica(partition, node, replica.incarnation)
-                });
-                join_all(checks).await;
+                self.check_replicas(partition).await;
             }
             AdminClient::new(self, chance_for(self.seed, "check")).look_up_old_records().await;
         })

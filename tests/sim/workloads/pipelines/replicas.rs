@@ -4,15 +4,18 @@ use super::admin::STAYS_DELETED;
 use super::features::{Storage, now_ms};
 use super::objects::segment_bases;
 use super::{Partition, Pipelines};
-use crate::cluster::connect;
+use crate::cluster::{connect, machine_of, status};
 use crate::rights::client_options;
 use crate::workloads::Restored;
 use crate::{faults, read};
 use duramen::model::Offset;
 use duramen::wire::client::{ClientError, Consistency, FetchOptions, Position, Target};
+use duramen::wire::pb::duramen::v1 as pb;
 use duramen_sim::elapsed;
+use futures_util::future::join_all;
 use std::ops::Range;
 use std::time::Duration;
+use tokio::time::sleep;
 
 const COMPLETE: &str = "a replica has all committed records";
 const START_KEPT: &str = "a replica's start offset never goes back";
@@ -20,9 +23,48 @@ const BACKED_UP: &str = "a backup has the records";
 /// The number of segments that local retention usually leaves of a tiered partition, and the time that it needs.
 const LOCAL_SEGMENTS: usize = 2;
 const LOCAL_RETENTION_TIME: Duration = Duration::from_secs(3);
+const PLACEMENT_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Pipelines {
-    pub(super) async fn check_replica(&self, partition: &Partition, node: usize, incarnation: u32) {
+    /// Checks all replicas of a partition. Starts again if one of them moves, as it may after a node has joined.
+    pub(super) async fn check_replicas(&self, partition: &Partition) {
+        loop {
+            let replicas = self.replicas_in(&self.cluster.until_whole().await, partition);
+            let checks = async {
+                if self.features.storage == Storage::Tiered {
+                    let nodes: Vec<_> = replicas.iter().map(|(node, _)| *node).collect();
+                    self.check_objects(partition, &nodes).await;
+                }
+                let check = |&(node, incarnation)| self.check_replica(partition, node, incarnation);
+                join_all(replicas.iter().map(check)).await;
+            };
+            tokio::select! {
+                biased;
+                () = Box::pin(checks) => return,
+                () = self.until_moved(partition, &replicas) => {}
+            }
+        }
+    }
+
+    /// Returns the machine and the incarnation of each replica of a partition.
+    fn replicas_in(&self, status: &pb::ClusterStatus, partition: &Partition) -> Vec<(usize, u32)> {
+        let topic = status.topics.iter().find(|topic| topic.name == self.topic).unwrap();
+        let replicas = topic.partitions[partition.index].replicas.iter();
+        replicas.map(|replica| (machine_of(status, replica.node), replica.incarnation)).collect()
+    }
+
+    async fn until_moved(&self, partition: &Partition, replicas: &[(usize, u32)]) {
+        loop {
+            sleep(PLACEMENT_POLL_INTERVAL).await;
+            let Ok(status) = status(self.cluster.next_node()).await else { continue };
+            let placed = self.replicas_in(&status, partition);
+            if replicas.iter().any(|replica| !placed.contains(replica)) {
+                return;
+            }
+        }
+    }
+
+    async fn check_replica(&self, partition: &Partition, node: usize, incarnation: u32) {
         self.wait_for_removal(partition, node).await;
         if self.features.is_tiered() {
             // The wait only makes the read get more records from the store, so it may time out.
