@@ -46,8 +46,10 @@ const UNNOTICED: &str = "actions that caused no error and no election";
 const FAULT_FREE_ONE_IN: u64 = 10;
 const ACTIONS_MAX: u64 = 3;
 const PAUSE_MAX: Duration = Duration::from_millis(1500);
-/// The time that a new cluster needs to balance its leaders.
+/// A new cluster counts as balanced once no replica or leader has moved for this long.
 const SETTLING_TIME: Duration = Duration::from_secs(2);
+/// A workload that keeps creating topics never lets the cluster settle.
+const SETTLING_ROUNDS_MAX: usize = 5;
 /// How long a seed without faults watches for the effects of its last action.
 const OBSERVATION_TIME: Duration = Duration::from_secs(1);
 /// A request that a fault has delayed takes effect within this time after the fault.
@@ -117,7 +119,7 @@ impl OperatorPlan {
         topic.create(cluster, chance).await;
         if self.is_fault_free {
             story::say("this seed has no faults");
-            sleep(SETTLING_TIME).await;
+            until_balanced(cluster).await;
         }
         tokio::select! {
             () = Box::pin(self.take_actions(cluster, &topic)) => {}
@@ -160,6 +162,21 @@ impl OperatorPlan {
                 story::broken("a routine change causes no error", error);
             }
             sleep(PRODUCE_INTERVAL).await;
+        }
+    }
+}
+
+/// Waits for the moves that follow the joining of a new cluster's nodes, since a handover causes retriable errors.
+async fn until_balanced(cluster: &Cluster) {
+    let placements = async || {
+        let topics = cluster.until_whole().await.topics;
+        topics.into_iter().map(|topic| topic.partitions).collect::<Vec<_>>()
+    };
+    for _ in 0..SETTLING_ROUNDS_MAX {
+        let before = placements().await;
+        sleep(SETTLING_TIME).await;
+        if placements().await == before {
+            return;
         }
     }
 }
