@@ -152,14 +152,7 @@ impl CrashStore {
 
     /// Writes the waiting reports, and returns when the queue is empty.
     fn write_all(&self) {
-        loop {
-            let next = {
-                let mut state = self.state();
-                let next = state.queue.pop_front();
-                state.is_writing = next.is_some();
-                next
-            };
-            let Some((report, shard)) = next else { return self.log_dropped() };
+        while let Some((report, shard)) = self.next_report() {
             let path = report.path.clone();
             // Catch panics, for example from formatting a backtrace, so that the other queued reports are still
             // written.
@@ -176,6 +169,25 @@ impl CrashStore {
             self.state().counts.failed += 1;
             warn!(self.logger, "a crash report cannot be written"; "actor" => path,
                 "error" => error);
+        }
+    }
+
+    /// Takes the next report from the queue. If there is none, logs the dropped ones before the store becomes idle,
+    /// because a node that is stopping waits only until then.
+    fn next_report(&self) -> Option<(CrashReport, Option<u32>)> {
+        loop {
+            let mut state = self.state();
+            if let Some(next) = state.queue.pop_front() {
+                return Some(next);
+            }
+            let dropped = std::mem::take(&mut state.unlogged_drops);
+            if dropped == 0 {
+                state.is_writing = false;
+                return None;
+            }
+            drop(state);
+            warn!(self.logger, "too many crashes at once: some crash reports were dropped";
+                "without_report" => dropped);
         }
     }
 
@@ -210,14 +222,6 @@ impl CrashStore {
         let mut bytes = serde_json::to_vec(&document).expect("a crash report serializes to JSON");
         bytes.push(b'\n');
         bytes
-    }
-
-    fn log_dropped(&self) {
-        let unreported = std::mem::take(&mut self.state().unlogged_drops);
-        if unreported > 0 {
-            warn!(self.logger, "too many crashes at once: some crash reports were dropped";
-                "without_report" => unreported);
-        }
     }
 }
 
