@@ -3,7 +3,7 @@
 use crate::harness::binary::{http, run};
 use crate::tls::Pki;
 use duramen::supervision::{Fault, State};
-use duramen::testing::{TestNode, What, block_on};
+use duramen::testing::{TestNode, block_on};
 use duramen_store::Store;
 use futures_util::FutureExt;
 
@@ -15,14 +15,19 @@ const GOSSIP: &str = "node/membership/gossip";
 /// The last actor that a new node gets.
 const MEMBERS: &str = "node/members";
 
-/// Crashes an actor once more than its supervisor allows.
+/// Crashes an actor once more than its supervisor allows. Returns once it is quarantined or runs again.
 fn crash_too_often(node: &TestNode, actor: &str) {
+    node.await_life_after(actor, 0);
     for crash in 0..=node.settings().supervision.restarts_max {
-        node.until(&format!("{actor} runs before crash {crash}"), |node| {
-            node.place(actor).state == State::Running
+        assert!(!is_quarantined(node, actor), "{actor} is quarantined before crash {crash}");
+        let crashed = node.generation(actor);
+        node.inject(actor, Fault::Panic("injected loop".into()));
+        // The event of an exit comes before the state changes, so only the generation tells that an actor has restarted.
+        node.until(&format!("the supervisor has handled crash {crash} of {actor}"), |node| {
+            let place = node.place(actor);
+            matches!(place.state, State::Quarantined { .. })
+                || place.generation > crashed && place.state == State::Running
         });
-        let mark = node.inject(actor, Fault::Panic("injected loop".into()));
-        node.await_event_after(mark, actor, What::Exited);
     }
 }
 
