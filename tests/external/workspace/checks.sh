@@ -64,9 +64,10 @@ check_tests() { # [ARGUMENT-OF-CARGO-TEST…]
   local log=target/checks/tests.log
   test_programs
   mkdir -p target/checks
-  # A failed test prints hundreds of its nodes' messages, so its reason is repeated at the end.
+  # A failed test prints hundreds of its nodes' messages, and other tests inject panics. The panic of each failed test's
+  # own thread is therefore repeated at the end.
   cargo test --locked --no-fail-fast "$@" 2>&1 | tee $log || {
-    grep -a -A5 'panicked at' $log | cut -c1-500 | tail -n 40
+    sed -n "s/^test \\(.*\\) \\.\\.\\. FAILED$/thread '\\1'/p" $log | grep -a -A8 -F -f - $log | cut -c1-500 | tail -n 60
     exit 101
   }
 }
