@@ -135,6 +135,20 @@ pub fn leave_enforcement_to_catalogue() {
     TEMPLATE.with_borrow_mut(|template| template.always_enforces_policy = false);
 }
 
+/// Gives a node proglog's policy files, in which only `subject` has a permission: to produce.
+pub fn use_policy_files(subject: &str, settings: &mut Settings) {
+    const MODEL: &str = "[request_definition]\nr = sub, obj, act\n[policy_definition]\n\
+        p = sub, obj, act\n[policy_effect]\ne = some(where (p.eft == allow))\n[matchers]\n\
+        m = r.sub == p.sub && r.obj == p.obj && r.act == p.act\n";
+    let model = directory("policy").join("model.conf");
+    let policy = directory("policy").join("policy.csv");
+    replace_file(&model, MODEL);
+    replace_file(&policy, &format!("p, {subject}, *, produce\n"));
+    settings.access.enabled = false;
+    settings.access.model_file = Some(model);
+    settings.access.policy_file = Some(policy);
+}
+
 /// Replaces the keys that verify tokens. Only nodes that were added after the first call accept tokens.
 pub fn set_token_keys(keys: &str) {
     replace_file(Path::new(TOKEN_KEYS_FILE), keys);

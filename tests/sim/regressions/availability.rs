@@ -1,26 +1,16 @@
 //! Regression scripts for lasting and partial faults.
 
-use super::{Regression, TOPIC, append, batch, expect_end, isolate, leader_of, restart};
-use crate::clocks::DAY_MS;
+use super::{Regression, TOPIC, append, batch, expect_end, leader_of};
 use crate::cluster::{ANSWER_MAX, Cluster, connect, rpc_address};
 use crate::counters::count_metrics;
 use crate::rights::{self, client_options};
 use crate::scenario::within;
-use crate::story;
-use duramen::model::{Clock, SystemClock, Timestamp};
-use duramen::wire::client::{
-    Bearer, ClientOptions, ClusterClient, ClusterOptions, Partitioning, ProducerOptions, Target,
-};
-use duramen::wire::pb::duramen::v1::ClusterStatusRequest;
+use duramen::wire::client::{ClusterClient, ClusterOptions, Partitioning, ProducerOptions, Target};
 use duramen::wire::pb::duramen::v1::explain_request::Subject;
-use duramen_metadata::access::{
-    RequiredTokenClaims, SigningKeys, TokenSigningAlgorithm, new_token,
-};
 use duramen_sim::{Machine, SimulatedDiskFault};
 use futures_util::future::join;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
-use tonic::Code;
 
 pub static ALL: &[Regression] = &[
     Regression {
@@ -40,12 +30,6 @@ pub static ALL: &[Regression] = &[
         nodes: 0,
         seeds: 1..=2,
         script: |cluster, _| Box::pin(leader_behind_an_mtu_black_hole(cluster)),
-    },
-    Regression {
-        name: "token-at-a-node-that-starts-with-a-wrong-date",
-        nodes: 0,
-        seeds: 1..=1,
-        script: |cluster, _| Box::pin(token_at_a_node_with_a_wrong_date(cluster)),
     },
 ];
 
@@ -136,45 +120,4 @@ async fn leader_behind_an_mtu_black_hole(cluster: &Cluster) {
     stored.unwrap();
     set_mtu(None);
     expect_end(cluster, leader, 0, 2).await;
-}
-
-/// Until a restarted node has heard the time from its peers, it must not tell a client that a valid token has expired.
-async fn token_at_a_node_with_a_wrong_date(cluster: &Cluster) {
-    const WRONG: usize = 3;
-    rights::secure();
-    let key = SigningKeys::generate(TokenSigningAlgorithm::Hs256, "simulated").unwrap();
-    rights::set_token_keys(&key.for_nodes());
-    for _ in 0..3 {
-        cluster.add(|_| {});
-    }
-    cluster.until_whole().await;
-    let error_for_token_of_age = async |days: i64| {
-        let issued_at = Timestamp(SystemClock::new().wall().0 - days * DAY_MS);
-        let validity = Duration::from_secs(3600);
-        let token =
-            new_token(&key, rights::ADMIN, &RequiredTokenClaims::default(), issued_at, validity);
-        let token = Bearer::new(&token.unwrap()).unwrap();
-        let mut admin = connect(WRONG, ClientOptions { token, ..client_options() }).await?.admin();
-        let status = admin.cluster_status(ClusterStatusRequest {}).await;
-        Ok(status.err().and_then(|error| error.code()))
-    };
-    isolate(cluster, WRONG, true);
-    Machine::new(WRONG).set_clock_offset(2 * DAY_MS);
-    restart(cluster, WRONG);
-    for _ in 0..10 {
-        let code =
-            cluster.retry("the node responds", async || error_for_token_of_age(0).await).await;
-        if code != Some(Code::Unavailable) {
-            story::broken("a valid token gets a retriable error", format!("it got {code:?}"));
-        }
-        sleep(Duration::from_secs(1)).await;
-    }
-    isolate(cluster, WRONG, false);
-    for (days, expected) in [(0, None), (1, Some(Code::Unauthenticated))] {
-        let is_judged = async || match error_for_token_of_age(days).await? {
-            code if code == expected => Ok(()),
-            code => Err(format!("a token of {days} days got {code:?}")),
-        };
-        cluster.retry("the node judges tokens by the cluster's time", is_judged).await;
-    }
 }

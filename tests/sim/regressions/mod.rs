@@ -13,6 +13,7 @@ mod services;
 mod stale_nodes;
 pub mod stalls;
 mod tiering;
+mod tokens;
 
 use crate::cluster::{ANSWER_MAX, Cluster, connect, machine_of, rpc_address};
 use crate::faults::{isolate, until};
@@ -273,6 +274,7 @@ pub fn all() -> impl Iterator<Item = &'static Regression> {
         retention::ALL,
         services::ALL,
         tiering::ALL,
+        tokens::ALL,
     ]
     .into_iter()
     .flatten()

@@ -485,6 +485,12 @@ impl Gate {
         self.effective_state().unknown()
     }
 
+    /// Returns whether this node has just started and waits for its policy, as opposed to having one that is stale.
+    #[doc(hidden)]
+    pub fn waits_for_first_policy(&self) -> bool {
+        self.waits_for().is_some_and(|reason| reason != STALE_POLICY)
+    }
+
     /// Returns the reason why this node denies every request that depends on its policies, or `None` if the policies
     /// are usable.
     pub fn rejects_all(&self) -> Option<String> {

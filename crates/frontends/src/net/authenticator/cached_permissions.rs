@@ -4,7 +4,6 @@ use super::{Authenticator, CallerAuthorizer, RequiredAccess};
 use duramen_metadata::access::{AUDIT_TOPIC, Action, AuthorizationCache, Denied, truncate_object};
 use duramen_model::Caller;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::watch;
 
 /// A [`CallerAuthorizer`] that caches recently granted permissions.
@@ -114,21 +113,15 @@ impl CachedPermissions {
     }
 
     /// Resolves when the stream's permissions must be checked again, because the policy, the users or the token keys
-    /// have changed, or because the caller's token has expired.
+    /// have changed, or because the caller's [token's lifetime](CallerAuthorizer::token_lifetime) has ended.
     ///
     /// Once the token has expired, every call resolves immediately, provided that access control is on. For a request
     /// that this process made itself, the future never resolves.
     pub async fn wait_for_change(&mut self) {
         let Some((_, changes)) = &mut self.cache else { return std::future::pending().await };
         let auth = &self.auth;
-        let left = auth.token.as_ref().zip(auth.authenticator.as_ref()).map(
-            |((until, _), authenticator)| {
-                let left = until.0.saturating_sub(authenticator.clock.wall().0);
-                Duration::from_millis(u64::try_from(left).unwrap_or(0))
-            },
-        );
         let over = async {
-            match left {
+            match auth.token_lifetime() {
                 Some(left) if !left.is_zero() => tokio::time::sleep(left).await,
                 Some(_) if auth.check_credentials_valid().is_err() => {}
                 // The token has expired, but access control is off, so only a policy change matters.

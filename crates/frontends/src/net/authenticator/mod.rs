@@ -27,12 +27,11 @@ use super::sources::AuthFailureLimiter;
 use arc_swap::ArcSwapOption;
 use duramen_client::wire::peer::PeerProof;
 use duramen_metadata::access::{
-    Action, AuditSink, AuditWriteCounts, BACKUPS, Denied, Gate, KeyFingerprint, Policies,
-    TokenError, truncate_object,
+    Action, AuditSink, AuditWriteCounts, BACKUPS, Denied, Gate, Policies, TokenError,
+    truncate_object,
 };
 use duramen_metadata::cluster::{OnBehalf, Users};
-use duramen_model::released_texts::THE_TOKEN;
-use duramen_model::{Caller, Clock, Proof, Timestamp};
+use duramen_model::{Caller, Clock, Proof};
 use duramen_observe::metrics::catalogue as metric;
 use duramen_observe::metrics::{Protocol, Snapshot};
 use http::Extensions;
@@ -43,7 +42,7 @@ use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
-use tokens::TokenCache;
+use tokens::{AcceptedToken, TokenCache};
 use tokio::sync::Semaphore;
 
 /// The placeholder protocol of requests that this process made itself. No metrics are counted for it.
@@ -221,9 +220,9 @@ impl Authenticator {
             }),
             (None, Some(header)) => {
                 let token = self.accept_token(header, peer.ip(), credentials.is_for_metrics);
-                token.map_err(FailedSignIn::from).map(|token| {
-                    auth.token = Some((token.until, token.key));
-                    token.subject
+                token.map_err(FailedSignIn::from).map(|(subject, token)| {
+                    auth.token = Some(token);
+                    subject
                 })
             }
             (None, None) => return Ok(auth),
@@ -292,8 +291,7 @@ pub struct CallerAuthorizer {
     /// The authenticator, or `None` if this process made the request itself.
     authenticator: Option<Arc<Authenticator>>,
     caller: Caller,
-    /// The token's expiry time, and the key that verified it.
-    token: Option<(Timestamp, KeyFingerprint)>,
+    token: Option<AcceptedToken>,
     /// The generation of the user whose password was verified. It is compared with the current one to detect a password
     /// change.
     user_generation: Option<u64>,
@@ -479,20 +477,10 @@ impl CallerAuthorizer {
         if self.user_generation.is_some() {
             return if self.is_access_control_on() { self.check_user() } else { Ok(()) };
         }
-        let Some((authenticator, (until, key))) =
-            self.authenticator.as_ref().zip(self.token.as_ref())
-        else {
-            return Ok(());
-        };
-        let denied = if authenticator.clock.wall() >= *until {
-            authenticator.token_denial(TokenError::Expired)
-        } else if !authenticator.token_keys.hold(key) {
-            let reason = format!("{THE_TOKEN}'s key is not trusted any more: get a new token");
-            Denied::Unauthenticated(reason)
-        } else {
-            return Ok(());
-        };
-        if authenticator.gate.is_open() { Ok(()) } else { Err(denied) }
+        match (&self.authenticator, &self.token) {
+            (Some(authenticator), Some(token)) => authenticator.recheck_token(self.name(), token),
+            _ => Ok(()),
+        }
     }
 
     /// Checks that the caller has a permission.

@@ -5,7 +5,7 @@ use duramen_metadata::access::{
     PolicyState, RequiredTokenClaims, STALE_POLICY, SigningKeys, TokenKeys, TokenSigningAlgorithm,
     new_token,
 };
-use duramen_model::ManualClock;
+use duramen_model::{ManualClock, Timestamp};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const ISSUED_AT: Timestamp = Timestamp(1_700_000_000_000);
@@ -124,6 +124,21 @@ fn a_node_that_has_heard_no_peer_accepts_tokens_only_of_administrators_and_for_m
         node.set(heard, policy);
         assert_eq!(node.sign_in("alice", false).unwrap().name(), "alice");
     }
+}
+
+#[test]
+fn a_session_that_began_before_the_policy_was_known_waits_until_the_node_has_heard_a_peer() {
+    let node = TestNode::new();
+    node.set(Heard::Nobody, PolicyState::Unknown("it has just started".into()));
+    let sign_in = |subject, is_for_metrics| node.sign_in(subject, is_for_metrics).unwrap();
+    let check = |session: &CallerAuthorizer| session.check_authenticated();
+    let session = sign_in("alice", false);
+    let needed_in_outage = [sign_in("alice", true), sign_in(ADMIN, false)];
+    node.set(Heard::Nobody, known_policy());
+    assert!(matches!(check(&session), Err(Denied::NotKnownYet { .. })));
+    assert_eq!(needed_in_outage.each_ref().map(check), [Ok(()), Ok(())]);
+    node.set(Heard::Minority, known_policy());
+    assert_eq!(check(&session), Ok(()));
 }
 
 #[test]

@@ -2,11 +2,9 @@
 
 use super::{Authenticator, CallerAuthorizer, ProviderKeys};
 use arc_swap::ArcSwapOption;
-use duramen_metadata::access::{
-    Denied, KeyFingerprint, STALE_POLICY, TokenError, TokenKeys, VerifiedToken,
-};
+use duramen_metadata::access::{Denied, KeyFingerprint, TokenError, TokenKeys, VerifiedToken};
 use duramen_model::Timestamp;
-use duramen_model::released_texts::FETCH_PROVIDER_KEY;
+use duramen_model::released_texts::{FETCH_PROVIDER_KEY, THE_TOKEN};
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use slog::warn;
@@ -54,6 +52,16 @@ impl TrustedTokenKeys {
             None => Some(Err(error_without_file)),
         }
     }
+}
+
+/// What a caller's authorizer keeps of a token, to check each later request of its stream or session.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct AcceptedToken {
+    pub until: Timestamp,
+    /// The key that verified the token.
+    pub key: KeyFingerprint,
+    /// See [`Credentials::is_for_metrics`](super::Credentials::is_for_metrics).
+    pub is_for_metrics: bool,
 }
 
 /// The tokens whose signatures have been verified. An entry counts only while its key is still trusted.
@@ -105,22 +113,42 @@ impl Authenticator {
         keys.map_or(Duration::ZERO, |keys| keys.age(self.clock.wall()))
     }
 
-    /// Verifies a token. A clock that is behind would admit expired tokens, so a node that has heard no peer since its
-    /// start accepts only those that are needed during an outage: an administrator's, and one for `/metrics`.
+    /// Verifies a token, and returns it with its subject.
     pub(super) fn accept_token(
         &self,
         header: &[u8],
         source: IpAddr,
         is_for_metrics: bool,
-    ) -> Result<VerifiedToken, Denied> {
-        let token = self.verify_token(header, source)?;
+    ) -> Result<(Arc<str>, AcceptedToken), Denied> {
+        let VerifiedToken { subject, until, key } = self.verify_token(header, source)?;
+        let token = AcceptedToken { until, key, is_for_metrics };
+        self.check_clock(&subject, &token)?;
+        Ok((subject, token))
+    }
+
+    /// Checks that a token that was accepted earlier still holds.
+    pub(super) fn recheck_token(&self, subject: &str, token: &AcceptedToken) -> Result<(), Denied> {
+        let denied = if self.clock.wall() >= token.until {
+            self.token_denial(TokenError::Expired)
+        } else if !self.token_keys.hold(&token.key) {
+            let reason = format!("{THE_TOKEN}'s key is not trusted any more: get a new token");
+            Denied::Unauthenticated(reason)
+        } else {
+            return self.check_clock(subject, token);
+        };
+        if self.gate.is_open() { Ok(()) } else { Err(denied) }
+    }
+
+    /// A clock that is behind would admit expired tokens, so a node that has heard no peer since its start accepts only
+    /// those that are needed during an outage: an administrator's, and one for `/metrics`.
+    fn check_clock(&self, subject: &str, token: &AcceptedToken) -> Result<(), Denied> {
         // A gate that still waits for its policy denies the request itself, and one that is open needs no token.
         let could_grant = || !self.gate.is_open() && self.gate.waits_for().is_none();
-        let is_needed_in_outage = || is_for_metrics || self.gate.is_admin(&token.subject);
+        let is_needed_in_outage = || token.is_for_metrics || self.gate.is_admin(subject);
         if self.clock.is_unchecked() && could_grant() && !is_needed_in_outage() {
             return Err(not_known_yet("it has not heard the time from another node".into()));
         }
-        Ok(token)
+        Ok(())
     }
 
     fn verify_token(&self, header: &[u8], source: IpAddr) -> Result<VerifiedToken, Denied> {
@@ -160,11 +188,10 @@ impl Authenticator {
 
     /// Returns the denial for a token that this node finds invalid. Clients treat [`Denied::Unauthenticated`] as final,
     /// so a rejection that may only be due to this node's clock is retriable instead.
-    pub(super) fn token_denial(&self, error: TokenError) -> Denied {
+    fn token_denial(&self, error: TokenError) -> Denied {
         let is_due_to_time = matches!(error, TokenError::Expired | TokenError::TooEarly);
         // A node that has had no policy since its start may not know either that it has peers.
-        let is_starting = || self.gate.waits_for().is_some_and(|reason| reason != STALE_POLICY);
-        if is_due_to_time && (!self.clock.is_confirmed() || is_starting()) {
+        if is_due_to_time && (!self.clock.is_confirmed() || self.gate.waits_for_first_policy()) {
             let reason = "the token is not valid by its clock, which the cluster has not confirmed";
             return not_known_yet(reason.into());
         }
@@ -185,10 +212,10 @@ impl Authenticator {
 impl CallerAuthorizer {
     /// Returns how long the token can be relied on, or `None` without a token.
     pub fn token_lifetime(&self) -> Option<Duration> {
-        let (authenticator, (until, _)) = self.authenticator.as_ref().zip(self.token.as_ref())?;
+        let (authenticator, token) = self.authenticator.as_ref().zip(self.token.as_ref())?;
         let clock = &authenticator.clock;
         let limit = if clock.is_unchecked() { UNCHECKED_LIFETIME_MAX } else { Duration::MAX };
-        let left_ms = until.0.saturating_sub(clock.wall().0).max(0);
+        let left_ms = token.until.0.saturating_sub(clock.wall().0).max(0);
         Some(Duration::from_millis(left_ms as u64).min(limit))
     }
 

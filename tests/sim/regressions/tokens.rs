@@ -1,0 +1,121 @@
+//! Regression scripts for tokens at a node that restarts cut off, with a wrong date.
+
+use super::{Regression, TOPIC, batch, isolate, restart};
+use crate::clocks::DAY_MS;
+use crate::cluster::{Cluster, connect};
+use crate::rights::{self, client_options};
+use crate::story;
+use duramen::model::{Clock, SystemClock, Timestamp};
+use duramen::ops::settings::Settings;
+use duramen::wire::client::{Bearer, Client, ClientOptions, Target};
+use duramen::wire::pb::duramen::v1::ClusterStatusRequest;
+use duramen_metadata::access::{
+    RequiredTokenClaims, SigningKeys, TokenSigningAlgorithm, new_token,
+};
+use duramen_sim::Machine;
+use std::time::Duration;
+use tokio::time::sleep;
+use tonic::Code;
+
+/// The node with the wrong date.
+const WRONG: usize = 3;
+const VALIDITY: Duration = Duration::from_secs(3600);
+
+pub static ALL: &[Regression] = &[
+    Regression {
+        name: "token-at-a-node-that-starts-with-a-wrong-date",
+        nodes: 0,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(valid_token_at_a_clock_that_is_ahead(cluster)),
+    },
+    Regression {
+        name: "expired-token-at-a-clock-that-is-behind",
+        nodes: 0,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(expired_token_at_a_clock_that_is_behind(cluster)),
+    },
+];
+
+/// Until a restarted node has heard the time from its peers, it must not tell a client that a valid token has expired.
+async fn valid_token_at_a_clock_that_is_ahead(cluster: &Cluster) {
+    let key = start_nodes(cluster, |_| {}).await;
+    let error_at_age = async |days: i64| {
+        let mut admin = connect_with_token(&key, rights::ADMIN, days).await?.admin();
+        let status = admin.cluster_status(ClusterStatusRequest {}).await;
+        Ok(status.err().and_then(|error| error.code()))
+    };
+    restart_cut_off(cluster, 2 * DAY_MS);
+    for _ in 0..10 {
+        let code = cluster.retry("the node responds", async || error_at_age(0).await).await;
+        if code != Some(Code::Unavailable) {
+            story::broken("a valid token gets a retriable error", format!("it got {code:?}"));
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+    heal_and_expect_right_results(cluster, error_at_age).await;
+}
+
+/// Policy files need no peer, so only the check of the clock keeps such a node from accepting an expired token.
+async fn expired_token_at_a_clock_that_is_behind(cluster: &Cluster) {
+    const PRODUCER: &str = "producer";
+    let key = start_nodes(cluster, |settings| rights::use_policy_files(PRODUCER, settings)).await;
+    cluster.create_topic(TOPIC, 1, &[]).await;
+    let produce = async |days: i64| {
+        let mut client = connect_with_token(&key, PRODUCER, days).await?;
+        Ok::<_, String>(client.produce_once(&Target::topic(TOPIC), batch(10)).await.err())
+    };
+    restart_cut_off(cluster, -DAY_MS);
+    // A node that is cut off cannot append in any case, so the reason tells whether it has accepted the token.
+    let is_for_the_clock = async || match produce(1).await? {
+        Some(error) if error.to_string().contains("has not heard the time") => Ok(()),
+        other => Err(format!("an expired token got {other:?}")),
+    };
+    cluster.retry("the node does not trust its clock", is_for_the_clock).await;
+    let error_at_age =
+        async |days| Ok(produce(days).await?.map(|error| error.code().unwrap_or(Code::Unknown)));
+    heal_and_expect_right_results(cluster, error_at_age).await;
+}
+
+/// Starts three nodes that accept tokens, and returns the key that signs them.
+async fn start_nodes(cluster: &Cluster, configure: impl Fn(&mut Settings)) -> SigningKeys {
+    rights::secure();
+    let key = SigningKeys::generate(TokenSigningAlgorithm::Hs256, "simulated").unwrap();
+    rights::set_token_keys(&key.for_nodes());
+    for _ in 0..3 {
+        cluster.add(&configure);
+    }
+    cluster.until_whole().await;
+    key
+}
+
+fn restart_cut_off(cluster: &Cluster, clock_offset_ms: i64) {
+    isolate(cluster, WRONG, true);
+    Machine::new(WRONG).set_clock_offset(clock_offset_ms);
+    restart(cluster, WRONG);
+}
+
+async fn connect_with_token(
+    key: &SigningKeys,
+    subject: &str,
+    age_days: i64,
+) -> Result<Client, String> {
+    let issued_at = Timestamp(SystemClock::new().wall().0 - age_days * DAY_MS);
+    let token = new_token(key, subject, &RequiredTokenClaims::default(), issued_at, VALIDITY);
+    let token = Bearer::new(&token.unwrap()).unwrap();
+    connect(WRONG, ClientOptions { token, ..client_options() }).await
+}
+
+/// Waits until the node accepts a new token, and gives a final error for one that is a day old.
+async fn heal_and_expect_right_results(
+    cluster: &Cluster,
+    error_at_age: impl AsyncFn(i64) -> Result<Option<Code>, String>,
+) {
+    isolate(cluster, WRONG, false);
+    for (days, expected) in [(0, None), (1, Some(Code::Unauthenticated))] {
+        let is_judged = async || match error_at_age(days).await? {
+            code if code == expected => Ok(()),
+            code => Err(format!("a token of {days} days got {code:?}")),
+        };
+        cluster.retry("the node judges tokens by the cluster's time", is_judged).await;
+    }
+}
