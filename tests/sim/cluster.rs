@@ -15,6 +15,7 @@ use duramen::ops::settings::Settings;
 use duramen::testing::Chance;
 use duramen::wire::client::{Admin, Client, ClientError, ClientOptions};
 use duramen::wire::pb::duramen::v1 as pb;
+use duramen_metadata::cluster::INTERNAL;
 use duramen_sim::{Machine, PowerCutDataLoss};
 use duramen_store::{Faults, Location, Store};
 use std::cell::{Cell, OnceCell, RefCell};
@@ -526,6 +527,20 @@ pub fn replica_nodes(
     let listed = status.topics.iter().find(|listed| listed.name == topic);
     let replicas = &listed.ok_or(format!("{topic} is not listed"))?.partitions[partition].replicas;
     Ok(replicas.iter().map(|replica| machine_of(status, replica.node)).collect())
+}
+
+/// Returns a service's topic in which a partition has no majority without this machine, because it has only two members.
+pub fn service_topic_that_needs(status: &pb::ClusterStatus, machine: usize) -> Option<&str> {
+    let needs_it = |placement: &pb::PartitionPlacement| {
+        let members = placement.replicas.iter().filter(|replica| replica.state == "member");
+        let machines: Vec<_> = members.map(|replica| machine_of(status, replica.node)).collect();
+        machines.len() == 2 && machines.contains(&machine)
+    };
+    let is_of_service = |topic: &&pb::TopicDescription| {
+        topic.settings.as_ref().is_some_and(|settings| settings.values.contains_key(INTERNAL))
+    };
+    let mut topics = status.topics.iter().filter(is_of_service);
+    topics.find(|topic| topic.partitions.iter().any(needs_it)).map(|topic| topic.name.as_str())
 }
 
 /// The machine of the node with this id. Ids follow the order of joining, and so can differ from machines' numbers.

@@ -1,6 +1,6 @@
 //! The course of one seed: founding, faults under load, a lasting fault or an isolated node, the final checks and a drill.
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, service_topic_that_needs, status};
 use crate::drills::Drill;
 use crate::options::Options;
 use crate::plan::{Plan, up_to};
@@ -144,7 +144,7 @@ async fn run(plan: &Plan, cluster: &Rc<Cluster>, mut chance: Chance) {
         };
         match &plan.lasting {
             Some(lasting) => lasting.run(cluster, progress()).await,
-            None if cluster.is_redundant() => cut_off_one_node(plan, cluster, progress()).await,
+            None if cluster.is_redundant() => cut_off_one_node(plan, cluster, progress).await,
             None => {}
         }
         sleep(REJOIN_TIME).await;
@@ -187,17 +187,42 @@ async fn run(plan: &Plan, cluster: &Rc<Cluster>, mut chance: Chance) {
 }
 
 /// Isolates a node until the workloads have made progress without it.
-async fn cut_off_one_node(plan: &Plan, cluster: &Cluster, progress: Step<'_>) {
+async fn cut_off_one_node<'w>(plan: &Plan, cluster: &Cluster, progress: impl Fn() -> Step<'w>) {
     // A topic that was created or restored while a node was down needs both of its replicas until it has a third.
+    let until_replicated =
+        || within(PATIENCE, "a new topic gets all its replicas", cluster.until_replicated());
     if plan.workloads.iter().any(|(kind, _)| [BACKUPS, RESTORES].contains(&kind.name)) {
-        within(PATIENCE, "a new topic gets all its replicas", cluster.until_replicated()).await;
+        until_replicated().await;
     }
     let node = clocks::node_with_unsaved_error(cluster).unwrap_or_else(|| cluster.any_node());
-    story::say(format!("all is healed, but n{node} is cut off"));
-    let _cut = cluster.cuts.cut(faults::network::links_of(cluster, node));
-    // Requests that reach the node before its leaders step down leave entries that it must truncate later.
-    cluster.hurry();
-    progress.await;
+    let progress_without_node = async || {
+        story::say(format!("all is healed, but n{node} is cut off"));
+        let _cut = cluster.cuts.cut(faults::network::links_of(cluster, node));
+        // Requests that reach the node before its leaders step down leave entries that it must truncate later.
+        cluster.hurry();
+        progress().await;
+    };
+    // Services create their topics on first use, which can happen in any seed. Waiting beforehand would keep all seeds
+    // from cutting a node off while others still catch up.
+    tokio::select! {
+        biased;
+        () = progress_without_node() => return,
+        () = until_a_service_needs(cluster, node) => {}
+    }
+    until_replicated().await;
+    progress_without_node().await;
+}
+
+/// Returns once progress is slow, and `node` is one of only two replicas of a partition of a service's topic.
+async fn until_a_service_needs(cluster: &Cluster, node: usize) {
+    let observer = cluster.nodes_except(&[node])[0];
+    loop {
+        sleep(MAJORITY_PATIENCE / 4).await;
+        let status = cluster.retry("a majority responds", async || status(observer).await).await;
+        if let Some(topic) = service_topic_that_needs(&status, node) {
+            return story::say(format!("{topic} has no third replica yet, so it needs n{node}"));
+        }
+    }
 }
 
 pub async fn check(cluster: &Cluster, workloads: &[Box<dyn Workload>]) {
