@@ -38,7 +38,8 @@ pub trait Clock: Send + Sync + fmt::Debug + 'static {
     fn is_confirmed(&self) -> bool {
         true
     }
-    /// Returns whether [`Clock::wall`] is only this machine's time, because the node has heard none of its peers.
+    /// Returns whether [`Clock::wall`] is only this machine's time, because the node has heard none of the peers that it
+    /// needs for a quorum.
     #[doc(hidden)]
     fn is_unchecked(&self) -> bool {
         false

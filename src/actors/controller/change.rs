@@ -230,7 +230,8 @@ impl Control {
             return;
         }
         if let Some(catalogue) = catalogue {
-            self.0.parts.leadership.cluster_time().follow(&catalogue, self.is_current());
+            let time = self.0.parts.leadership.cluster_time();
+            time.follow(&catalogue, self.node(), self.is_current());
             let has_other_users = self.users().generation != replay.users().generation;
             if has_other_users {
                 let copy_rate = replay.users().options().copy_bytes_per_second;

@@ -1,14 +1,14 @@
-//! Regression scripts for tokens at a node that restarts cut off, with a wrong date.
+//! Regression scripts for tokens at a node that restarts and hears no peer.
 
 use super::{Regression, TOPIC, batch, isolate, restart};
 use crate::clocks::DAY_MS;
-use crate::cluster::{Cluster, connect};
+use crate::cluster::{Cluster, connect, status};
 use crate::rights::{self, client_options};
 use crate::story;
 use duramen::model::{Clock, SystemClock, Timestamp};
 use duramen::ops::settings::Settings;
-use duramen::wire::client::{Bearer, Client, ClientOptions, Target};
-use duramen::wire::pb::duramen::v1::ClusterStatusRequest;
+use duramen::wire::client::{Admin, Bearer, Client, ClientOptions, Target};
+use duramen::wire::pb::duramen::v1::{ClusterStatusRequest, RemoveNodeRequest};
 use duramen_metadata::access::{
     RequiredTokenClaims, SigningKeys, TokenSigningAlgorithm, new_token,
 };
@@ -19,6 +19,7 @@ use tonic::Code;
 
 /// The node with the wrong date.
 const WRONG: usize = 3;
+const PRODUCER: &str = "producer";
 const VALIDITY: Duration = Duration::from_secs(3600);
 
 pub static ALL: &[Regression] = &[
@@ -34,13 +35,19 @@ pub static ALL: &[Regression] = &[
         seeds: 1..=1,
         script: |cluster, _| Box::pin(expired_token_at_a_clock_that_is_behind(cluster)),
     },
+    Regression {
+        name: "token-after-a-failed-join",
+        nodes: 0,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(token_after_a_failed_join(cluster)),
+    },
 ];
 
 /// Until a restarted node has heard the time from its peers, it must not tell a client that a valid token has expired.
 async fn valid_token_at_a_clock_that_is_ahead(cluster: &Cluster) {
-    let key = start_nodes(cluster, |_| {}).await;
+    let key = start_nodes(cluster, 3, |_| {}).await;
     let error_at_age = async |days: i64| {
-        let mut admin = connect_with_token(&key, rights::ADMIN, days).await?.admin();
+        let mut admin = connect_with_token(WRONG, &key, rights::ADMIN, days).await?.admin();
         let status = admin.cluster_status(ClusterStatusRequest {}).await;
         Ok(status.err().and_then(|error| error.code()))
     };
@@ -57,11 +64,11 @@ async fn valid_token_at_a_clock_that_is_ahead(cluster: &Cluster) {
 
 /// Policy files need no peer, so only the check of the clock keeps such a node from accepting an expired token.
 async fn expired_token_at_a_clock_that_is_behind(cluster: &Cluster) {
-    const PRODUCER: &str = "producer";
-    let key = start_nodes(cluster, |settings| rights::use_policy_files(PRODUCER, settings)).await;
+    let key =
+        start_nodes(cluster, 3, |settings| rights::use_policy_files(PRODUCER, settings)).await;
     cluster.create_topic(TOPIC, 1, &[]).await;
     let produce = async |days: i64| {
-        let mut client = connect_with_token(&key, PRODUCER, days).await?;
+        let mut client = connect_with_token(WRONG, &key, PRODUCER, days).await?;
         Ok::<_, String>(client.produce_once(&Target::topic(TOPIC), batch(10)).await.err())
     };
     restart_cut_off(cluster, -DAY_MS);
@@ -76,12 +83,38 @@ async fn expired_token_at_a_clock_that_is_behind(cluster: &Cluster) {
     heal_and_expect_right_results(cluster, error_at_age).await;
 }
 
-/// Starts three nodes that accept tokens, and returns the key that signs them.
-async fn start_nodes(cluster: &Cluster, configure: impl Fn(&mut Settings)) -> SigningKeys {
+/// A node that has a quorum by itself must not wait to hear the time from one that died before it had a vote.
+async fn token_after_a_failed_join(cluster: &Cluster) {
+    let configure = |settings: &mut Settings| rights::use_policy_files(PRODUCER, settings);
+    let key = start_nodes(cluster, 1, configure).await;
+    cluster.create_topic(TOPIC, 1, &[]).await;
+    let joining = cluster.add(configure);
+    while status(1).await.unwrap().nodes.len() < 2 {
+        sleep(Duration::from_millis(1)).await;
+    }
+    cluster.retire(joining);
+    restart(cluster, 1);
+    let produce = async || {
+        let mut client = connect_with_token(1, &key, PRODUCER, 0).await?;
+        let produced = client.produce_once(&Target::topic(TOPIC), batch(10)).await;
+        produced.map_err(|error| error.to_string())
+    };
+    cluster.retry("the only voter accepts a token", produce).await;
+    let request = RemoveNodeRequest { node: format!("n{joining}"), force: false };
+    let remove = async |mut admin: Admin| admin.remove_node(request.clone()).await.map(drop);
+    cluster.administer("the dead node is removed", remove).await;
+}
+
+/// Starts nodes that accept tokens, and returns the key that signs them.
+async fn start_nodes(
+    cluster: &Cluster,
+    count: usize,
+    configure: impl Fn(&mut Settings),
+) -> SigningKeys {
     rights::secure();
     let key = SigningKeys::generate(TokenSigningAlgorithm::Hs256, "simulated").unwrap();
     rights::set_token_keys(&key.for_nodes());
-    for _ in 0..3 {
+    for _ in 0..count {
         cluster.add(&configure);
     }
     cluster.until_whole().await;
@@ -95,6 +128,7 @@ fn restart_cut_off(cluster: &Cluster, clock_offset_ms: i64) {
 }
 
 async fn connect_with_token(
+    node: usize,
     key: &SigningKeys,
     subject: &str,
     age_days: i64,
@@ -102,7 +136,7 @@ async fn connect_with_token(
     let issued_at = Timestamp(SystemClock::new().wall().0 - age_days * DAY_MS);
     let token = new_token(key, subject, &RequiredTokenClaims::default(), issued_at, VALIDITY);
     let token = Bearer::new(&token.unwrap()).unwrap();
-    connect(WRONG, ClientOptions { token, ..client_options() }).await
+    connect(node, ClientOptions { token, ..client_options() }).await
 }
 
 /// Waits until the node accepts a new token, and gives a final error for one that is a day old.

@@ -62,7 +62,7 @@ pub(super) enum TimeSource {
     Unconfirmed {
         origin_ms: i64,
         is_disputed: bool,
-        /// Whether the node knows no clock but its own.
+        /// Whether the node knows no clock but its own, although it needs a peer to have a quorum.
         is_unchecked: bool,
     },
 }
@@ -75,6 +75,8 @@ pub(super) struct ClockAgreement {
     agreed_origin_ms: Option<i64>,
     /// This node's [`ClockReport::former_error_ms`].
     pub former_error_ms: i64,
+    /// Whether this node is the controller's only voter, which can serve without ever hearing from a peer.
+    pub is_only_voter: bool,
 }
 
 #[derive(Debug)]
@@ -158,7 +160,7 @@ impl ClockAgreement {
             None => TimeSource::Unconfirmed {
                 origin_ms: latest,
                 is_disputed: latest.abs_diff(origins[0]) > DISPUTE_MS_MIN,
-                is_unchecked: origins.len() == 1,
+                is_unchecked: origins.len() == 1 && !self.is_only_voter,
             },
         }
     }

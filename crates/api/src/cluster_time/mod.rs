@@ -81,12 +81,15 @@ impl ClusterTime {
         }
     }
 
-    /// Takes the cluster's size and protocol from a catalogue. Call this before anything acts on that catalogue.
-    pub fn follow(&self, catalogue: &Catalogue, is_current: bool) {
+    /// Takes the cluster's members and protocol from a catalogue. Call this before anything acts on that catalogue.
+    pub fn follow(&self, catalogue: &Catalogue, me: Option<NodeId>, is_current: bool) {
         let members = catalogue.nodes.values().filter(|node| node.state != NodeState::Removed);
         let has_old_protocol =
             !catalogue.supports(Feature::ClusterTime) || is_injected(InjectedBug::TrustOwnClock);
+        let is_only_voter =
+            matches!(catalogue.controller.voters[..], [voter] if Some(voter.node()) == me);
         self.update(|agreement, now| {
+            agreement.is_only_voter = is_only_voter;
             if is_current {
                 agreement.keep_time_of_single_node(now);
             }

@@ -103,6 +103,14 @@ fn a_single_node_and_a_cluster_with_older_nodes_use_their_own_clocks() {
 }
 
 #[test]
+fn the_only_voter_needs_no_peer_to_check_its_clock_but_one_to_confirm_it() {
+    let node = TestNode::new(2, 0);
+    assert!(node.time.is_unchecked());
+    node.time.update(|agreement, _| agreement.is_only_voter = true);
+    assert!(!node.time.is_unchecked() && !node.time.is_confirmed());
+}
+
+#[test]
 fn two_clocks_outvote_a_third_among_four_nodes_but_not_among_five() {
     for days in [-30, 30] {
         let [of_four, of_five] = [4, 5].map(|members| TestNode::new(members, 0));
