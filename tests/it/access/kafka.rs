@@ -1,7 +1,7 @@
 //! Kafka's clients send their tokens by SASL.
 
 use super::Issuer;
-use crate::frontends::kafka::Client;
+use crate::frontends::kafka::{Client, fetch, fetched};
 use duramen::testing::{TestNode, block_on};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -76,5 +76,24 @@ fn kafkas_clients_prove_their_name_by_a_token() {
         let mut stranger = Client::connect(address).await;
         stranger.send(9, 1, &MetadataRequest::default()).await;
         assert!(stranger.is_closed().await);
+    });
+}
+
+#[test]
+fn a_fetch_that_waits_when_its_token_expires_ends_without_an_error() {
+    let issuer = Issuer::new();
+    let builder = TestNode::builder().settings(issuer.trusted());
+    let node = builder.settings(|it| it.access.token_leeway = Duration::ZERO).start();
+    issuer.enforce(node.rpc_addr(), "p, alice, log, consume");
+    block_on(async {
+        let mut client = Client::connect(node.kafka_addr()).await;
+        let sign_in = async |client: &mut Client, token: String| {
+            assert_eq!(handshake(client, "OAUTHBEARER").await, 0);
+            authenticate(client, format!("n,,\u{1}auth=Bearer {token}\u{1}\u{1}")).await.unwrap();
+        };
+        sign_in(&mut client, issuer.token_for("alice", Duration::from_secs(5))).await;
+        assert_eq!(fetched(&client.ask(11, &fetch(0, 20_000)).await), (0, 0, 0));
+        sign_in(&mut client, issuer.token("alice")).await;
+        assert_eq!(topic_error(&mut client).await, 0);
     });
 }

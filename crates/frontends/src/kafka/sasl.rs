@@ -214,8 +214,7 @@ pub async fn authenticate_raw(
 /// changed, or the access token expired.
 pub async fn until_invalid(auth: &CallerAuthorizer) -> Denied {
     while let Some(left) = auth.token_lifetime() {
-        // An expired token only closes the connection while access control is on.
-        if left.is_zero() && auth.is_access_control_on() {
+        if auth.has_expired_token() {
             return Denied::Unauthenticated(TokenError::Expired.to_string());
         }
         let pause = if left.is_zero() { EXPIRY_CHECK_INTERVAL } else { left };

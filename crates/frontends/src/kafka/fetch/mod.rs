@@ -162,6 +162,10 @@ impl KafkaSession {
                 () = &mut timeout => is_over = true,
                 () = &mut drained => is_over = true,
             }
+            // A client can renew its token only after this response, so the wait ends without an error.
+            if self.auth.has_expired_token() && policy == self.permissions.generation() {
+                return;
+            }
         }
     }
 }

@@ -134,6 +134,7 @@ fn a_session_that_began_before_the_policy_was_known_waits_until_the_node_has_hea
     let check = |session: &CallerAuthorizer| session.check_authenticated();
     let session = sign_in("alice", false);
     let needed_in_outage = [sign_in("alice", true), sign_in(ADMIN, false)];
+    assert!(matches!(check(&session), Err(Denied::NotKnownYet { .. })));
     node.set(Heard::Nobody, known_policy());
     assert!(matches!(check(&session), Err(Denied::NotKnownYet { .. })));
     assert_eq!(needed_in_outage.each_ref().map(check), [Ok(()), Ok(())]);
@@ -142,10 +143,12 @@ fn a_session_that_began_before_the_policy_was_known_waits_until_the_node_has_hea
 }
 
 #[test]
-fn a_session_is_short_until_the_node_has_heard_a_peer() {
+fn a_session_is_short_until_the_node_has_its_policy_and_has_heard_a_peer() {
     let node = TestNode::new();
-    node.set(Heard::Nobody, PolicyState::Unknown("it has just started".into()));
+    node.set(Heard::Majority, PolicyState::Unknown("it has just started".into()));
     let session = node.sign_in("alice", false).unwrap();
+    assert_eq!(session.token_lifetime(), Some(Duration::from_secs(2)));
+    node.set(Heard::Nobody, known_policy());
     assert_eq!(session.token_lifetime(), Some(Duration::from_secs(2)));
     node.set(Heard::Minority, known_policy());
     assert!(session.token_lifetime().unwrap() >= HOUR);

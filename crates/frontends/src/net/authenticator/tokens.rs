@@ -122,7 +122,10 @@ impl Authenticator {
     ) -> Result<(Arc<str>, AcceptedToken), Denied> {
         let VerifiedToken { subject, until, key } = self.verify_token(header, source)?;
         let token = AcceptedToken { until, key, is_for_metrics };
-        self.check_clock(&subject, &token)?;
+        // While the node waits for its policy, a session may begin. Each of its requests is checked again.
+        if self.gate.waits_for().is_none() {
+            self.check_clock(&subject, &token)?;
+        }
         Ok((subject, token))
     }
 
@@ -142,11 +145,10 @@ impl Authenticator {
     /// A clock that is behind would admit expired tokens, so a node that has heard no peer since its start accepts only
     /// those that are needed during an outage: an administrator's, and one for `/metrics`.
     fn check_clock(&self, subject: &str, token: &AcceptedToken) -> Result<(), Denied> {
-        // A gate that still waits for its policy denies the request itself, and one that is open needs no token.
-        let could_grant = || !self.gate.is_open() && self.gate.waits_for().is_none();
         let is_needed_in_outage = || token.is_for_metrics || self.gate.is_admin(subject);
-        if self.clock.is_unchecked() && could_grant() && !is_needed_in_outage() {
-            return Err(not_known_yet("it has not heard the time from another node".into()));
+        if self.clock.is_unchecked() && !self.gate.is_open() && !is_needed_in_outage() {
+            let unheard = || "it has not heard the time from another node".into();
+            return Err(not_known_yet(self.gate.waits_for().unwrap_or_else(unheard)));
         }
         Ok(())
     }
@@ -213,10 +215,17 @@ impl CallerAuthorizer {
     /// Returns how long the token can be relied on, or `None` without a token.
     pub fn token_lifetime(&self) -> Option<Duration> {
         let (authenticator, token) = self.authenticator.as_ref().zip(self.token.as_ref())?;
-        let clock = &authenticator.clock;
-        let limit = if clock.is_unchecked() { UNCHECKED_LIFETIME_MAX } else { Duration::MAX };
+        let Authenticator { clock, gate, .. } = &**authenticator;
+        // A node that has had no policy since its start may not know yet that it has peers.
+        let is_unchecked = clock.is_unchecked() || gate.waits_for_first_policy();
+        let limit = if is_unchecked { UNCHECKED_LIFETIME_MAX } else { Duration::MAX };
         let left_ms = token.until.0.saturating_sub(clock.wall().0).max(0);
         Some(Duration::from_millis(left_ms as u64).min(limit))
+    }
+
+    /// Returns whether the caller's requests are rejected because its token has expired.
+    pub fn has_expired_token(&self) -> bool {
+        self.token_lifetime() == Some(Duration::ZERO) && self.is_access_control_on()
     }
 
     /// See [`Authenticator::wait_for_key_of`].
