@@ -153,6 +153,7 @@ impl Control {
             match self.try_catch_up().await {
                 Ok(()) => {
                     self.0.is_current.store(true, Ordering::Release);
+                    self.update_cluster_time(&self.catalogue());
                     self.0.with_restoring.send_modify(|_| {});
                     self.0.catalogue.send_modify(|_| {});
                     break;
@@ -230,8 +231,7 @@ impl Control {
             return;
         }
         if let Some(catalogue) = catalogue {
-            let time = self.0.parts.leadership.cluster_time();
-            time.follow(&catalogue, self.node(), self.is_current());
+            self.update_cluster_time(&catalogue);
             let has_other_users = self.users().generation != replay.users().generation;
             if has_other_users {
                 let copy_rate = replay.users().options().copy_bytes_per_second;
@@ -251,6 +251,10 @@ impl Control {
         }
         *self.0.halt_reason.lock() = None;
         self.0.applied.send_replace(replay.next());
+    }
+
+    fn update_cluster_time(&self, catalogue: &Catalogue) {
+        self.0.parts.leadership.cluster_time().follow(catalogue, self.node(), self.is_current());
     }
 
     /// Calls `change` with the current catalogue, and publishes the new catalogue if it returns one.

@@ -89,7 +89,8 @@ impl ClusterTime {
         let is_only_voter =
             matches!(catalogue.controller.voters[..], [voter] if Some(voter.node()) == me);
         self.update(|agreement, now| {
-            agreement.is_only_voter = is_only_voter;
+            // A restarted node's catalogue may lack the latest voters.
+            agreement.is_only_voter = is_current && is_only_voter;
             if is_current {
                 agreement.keep_time_of_single_node(now);
             }

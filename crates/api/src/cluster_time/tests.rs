@@ -1,7 +1,8 @@
 //! Tests which time a node uses when some clocks are wrong, and some nodes are silent.
 
 use super::*;
-use duramen_model::ManualClock;
+use duramen_metadata::cluster::Node;
+use duramen_model::{ManualClock, PROTOCOL, ReplicaId};
 
 const DAY_MS: i64 = 86_400_000;
 const START: Timestamp = Timestamp(20_000 * DAY_MS);
@@ -105,9 +106,24 @@ fn a_single_node_and_a_cluster_with_older_nodes_use_their_own_clocks() {
 #[test]
 fn the_only_voter_needs_no_peer_to_check_its_clock_but_one_to_confirm_it() {
     let node = TestNode::new(2, 0);
-    assert!(node.time.is_unchecked());
-    node.time.update(|agreement, _| agreement.is_only_voter = true);
-    assert!(!node.time.is_unchecked() && !node.time.is_confirmed());
+    let member = Node {
+        uuid: String::new(),
+        name: String::new(),
+        rpc_addr: String::new(),
+        gossip_addr: String::new(),
+        version: String::new(),
+        protocol_max: PROTOCOL,
+        labels: [].into(),
+        state: NodeState::Active,
+    };
+    let nodes = [(NodeId(1), member.clone()), (NodeId(2), member)].into();
+    let mut catalogue = Catalogue { protocol: PROTOCOL, nodes, ..Catalogue::default() };
+    catalogue.controller.voters = vec![ReplicaId::new(NodeId(1), 1)];
+    for (me, is_current, is_unchecked) in [(1, false, true), (2, true, true), (1, true, false)] {
+        node.time.follow(&catalogue, Some(NodeId(me)), is_current);
+        assert_eq!(node.time.is_unchecked(), is_unchecked, "node {me}, current: {is_current}");
+        assert!(!node.time.is_confirmed());
+    }
 }
 
 #[test]
