@@ -36,6 +36,12 @@ pub static ALL: &[Regression] = &[
         script: |cluster, _| Box::pin(expired_token_at_a_clock_that_is_behind(cluster)),
     },
     Regression {
+        name: "expired-token-after-a-crash-during-growth",
+        nodes: 0,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(expired_token_after_a_crash_during_growth(cluster)),
+    },
+    Regression {
         name: "token-after-a-failed-join",
         nodes: 0,
         seeds: 1..=1,
@@ -51,7 +57,7 @@ async fn valid_token_at_a_clock_that_is_ahead(cluster: &Cluster) {
         let status = admin.cluster_status(ClusterStatusRequest {}).await;
         Ok(status.err().and_then(|error| error.code()))
     };
-    restart_cut_off(cluster, 2 * DAY_MS);
+    restart_cut_off(cluster, WRONG, 2 * DAY_MS);
     for _ in 0..10 {
         let code = cluster.retry("the node responds", async || error_at_age(0).await).await;
         if code != Some(Code::Unavailable) {
@@ -59,7 +65,7 @@ async fn valid_token_at_a_clock_that_is_ahead(cluster: &Cluster) {
         }
         sleep(Duration::from_secs(1)).await;
     }
-    heal_and_expect_right_results(cluster, error_at_age).await;
+    heal_and_expect_right_results(cluster, WRONG, error_at_age).await;
 }
 
 /// Policy files need no peer, so only the check of the clock keeps such a node from accepting an expired token.
@@ -67,11 +73,29 @@ async fn expired_token_at_a_clock_that_is_behind(cluster: &Cluster) {
     let key =
         start_nodes(cluster, 3, |settings| rights::use_policy_files(PRODUCER, settings)).await;
     cluster.create_topic(TOPIC, 1, &[]).await;
+    restart_a_day_behind(cluster, WRONG, &key).await;
+}
+
+/// The saved catalogue of a node that crashed just after another got a vote still shows it as the only voter.
+async fn expired_token_after_a_crash_during_growth(cluster: &Cluster) {
+    let configure = |settings: &mut Settings| rights::use_policy_files(PRODUCER, settings);
+    let key = start_nodes(cluster, 1, configure).await;
+    cluster.create_topic(TOPIC, 1, &[]).await;
+    cluster.add(configure);
+    cluster.add(configure);
+    while status(1).await.unwrap().nodes.iter().filter(|node| node.controller_voter).count() < 2 {
+        sleep(Duration::from_millis(1)).await;
+    }
+    restart_a_day_behind(cluster, 1, &key).await;
+}
+
+/// Checks that the node accepts no token while it is cut off, and only valid ones afterwards.
+async fn restart_a_day_behind(cluster: &Cluster, node: usize, key: &SigningKeys) {
     let produce = async |days: i64| {
-        let mut client = connect_with_token(WRONG, &key, PRODUCER, days).await?;
+        let mut client = connect_with_token(node, key, PRODUCER, days).await?;
         Ok::<_, String>(client.produce_once(&Target::topic(TOPIC), batch(10)).await.err())
     };
-    restart_cut_off(cluster, -DAY_MS);
+    restart_cut_off(cluster, node, -DAY_MS);
     // A node that is cut off cannot append in any case, so the reason tells whether it has accepted the token.
     let is_for_the_clock = async || match produce(1).await? {
         Some(error) if error.to_string().contains("has not heard the time") => Ok(()),
@@ -80,7 +104,7 @@ async fn expired_token_at_a_clock_that_is_behind(cluster: &Cluster) {
     cluster.retry("the node does not trust its clock", is_for_the_clock).await;
     let error_at_age =
         async |days| Ok(produce(days).await?.map(|error| error.code().unwrap_or(Code::Unknown)));
-    heal_and_expect_right_results(cluster, error_at_age).await;
+    heal_and_expect_right_results(cluster, node, error_at_age).await;
 }
 
 /// A node that has a quorum by itself must not wait to hear the time from one that died before it had a vote.
@@ -121,10 +145,10 @@ async fn start_nodes(
     key
 }
 
-fn restart_cut_off(cluster: &Cluster, clock_offset_ms: i64) {
-    isolate(cluster, WRONG, true);
-    Machine::new(WRONG).set_clock_offset(clock_offset_ms);
-    restart(cluster, WRONG);
+fn restart_cut_off(cluster: &Cluster, node: usize, clock_offset_ms: i64) {
+    isolate(cluster, node, true);
+    Machine::new(node).set_clock_offset(clock_offset_ms);
+    restart(cluster, node);
 }
 
 async fn connect_with_token(
@@ -142,9 +166,10 @@ async fn connect_with_token(
 /// Waits until the node accepts a new token, and gives a final error for one that is a day old.
 async fn heal_and_expect_right_results(
     cluster: &Cluster,
+    node: usize,
     error_at_age: impl AsyncFn(i64) -> Result<Option<Code>, String>,
 ) {
-    isolate(cluster, WRONG, false);
+    isolate(cluster, node, false);
     for (days, expected) in [(0, None), (1, Some(Code::Unauthenticated))] {
         let is_judged = async || match error_at_age(days).await? {
             code if code == expected => Ok(()),
