@@ -12,7 +12,7 @@ use duramen::wire::pb::duramen::v1::{ClusterStatusRequest, RemoveNodeRequest};
 use duramen_metadata::access::{
     RequiredTokenClaims, SigningKeys, TokenSigningAlgorithm, new_token,
 };
-use duramen_sim::Machine;
+use duramen_sim::{Machine, PowerCutDataLoss};
 use std::time::Duration;
 use tokio::time::sleep;
 use tonic::Code;
@@ -38,8 +38,8 @@ pub static ALL: &[Regression] = &[
     Regression {
         name: "expired-token-after-a-crash-during-growth",
         nodes: 0,
-        seeds: 1..=1,
-        script: |cluster, _| Box::pin(expired_token_after_a_crash_during_growth(cluster)),
+        seeds: 1..=2,
+        script: |cluster, seed| Box::pin(expired_token_after_a_crash_during_growth(cluster, seed)),
     },
     Regression {
         name: "token-after-a-failed-join",
@@ -76,8 +76,9 @@ async fn expired_token_at_a_clock_that_is_behind(cluster: &Cluster) {
     restart_a_day_behind(cluster, WRONG, &key).await;
 }
 
-/// The saved catalogue of a node that crashed just after another got a vote still shows it as the only voter.
-async fn expired_token_after_a_crash_during_growth(cluster: &Cluster) {
+/// The saved catalogue of a node that crashed just after another got a vote still shows it as the only voter. Even
+/// seeds also cut the power.
+async fn expired_token_after_a_crash_during_growth(cluster: &Cluster, seed: u32) {
     let configure = |settings: &mut Settings| rights::use_policy_files(PRODUCER, settings);
     let key = start_nodes(cluster, 1, configure).await;
     cluster.create_topic(TOPIC, 1, &[]).await;
@@ -85,6 +86,9 @@ async fn expired_token_after_a_crash_during_growth(cluster: &Cluster) {
     cluster.add(configure);
     while status(1).await.unwrap().nodes.iter().filter(|node| node.controller_voter).count() < 2 {
         sleep(Duration::from_millis(1)).await;
+    }
+    if seed.is_multiple_of(2) {
+        Machine::new(1).cut_power(PowerCutDataLoss::Lost);
     }
     restart_a_day_behind(cluster, 1, &key).await;
 }
