@@ -38,6 +38,11 @@ pub trait Clock: Send + Sync + fmt::Debug + 'static {
     fn is_confirmed(&self) -> bool {
         true
     }
+    /// Returns whether [`Clock::wall`] is confirmed, or the node has a quorum without the peers that could confirm it.
+    #[doc(hidden)]
+    fn is_authoritative(&self) -> bool {
+        self.is_confirmed()
+    }
     /// Returns whether [`Clock::wall`] is only this machine's time, because the node has heard none of the peers that it
     /// needs for a quorum.
     #[doc(hidden)]

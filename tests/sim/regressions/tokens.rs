@@ -7,7 +7,7 @@ use crate::rights::{self, client_options};
 use crate::story;
 use duramen::model::{Clock, SystemClock, Timestamp};
 use duramen::ops::settings::Settings;
-use duramen::wire::client::{Admin, Bearer, Client, ClientOptions, Target};
+use duramen::wire::client::{Admin, Bearer, Client, ClientError, ClientOptions, Target};
 use duramen::wire::pb::duramen::v1::{ClusterStatusRequest, RemoveNodeRequest};
 use duramen_metadata::access::{
     RequiredTokenClaims, SigningKeys, TokenSigningAlgorithm, new_token,
@@ -65,7 +65,8 @@ async fn valid_token_at_a_clock_that_is_ahead(cluster: &Cluster) {
         }
         sleep(Duration::from_secs(1)).await;
     }
-    heal_and_expect_right_results(cluster, WRONG, error_at_age).await;
+    isolate(cluster, WRONG, false);
+    expect_right_results(cluster, error_at_age).await;
 }
 
 /// Policy files need no peer, so only the check of the clock keeps such a node from accepting an expired token.
@@ -95,20 +96,16 @@ async fn expired_token_after_a_crash_during_growth(cluster: &Cluster, seed: u32)
 
 /// Checks that the node accepts no token while it is cut off, and only valid ones afterwards.
 async fn restart_a_day_behind(cluster: &Cluster, node: usize, key: &SigningKeys) {
-    let produce = async |days: i64| {
-        let mut client = connect_with_token(node, key, PRODUCER, days).await?;
-        Ok::<_, String>(client.produce_once(&Target::topic(TOPIC), batch(10)).await.err())
-    };
     restart_cut_off(cluster, node, -DAY_MS);
     // A node that is cut off cannot append in any case, so the reason tells whether it has accepted the token.
-    let is_for_the_clock = async || match produce(1).await? {
+    let is_for_the_clock = async || match produce(node, key, 1).await? {
         Some(error) if error.to_string().contains("has not heard the time") => Ok(()),
         other => Err(format!("an expired token got {other:?}")),
     };
     cluster.retry("the node does not trust its clock", is_for_the_clock).await;
-    let error_at_age =
-        async |days| Ok(produce(days).await?.map(|error| error.code().unwrap_or(Code::Unknown)));
-    heal_and_expect_right_results(cluster, node, error_at_age).await;
+    isolate(cluster, node, false);
+    let error_at_age = async |days| Ok(code_of(produce(node, key, days).await?));
+    expect_right_results(cluster, error_at_age).await;
 }
 
 /// A node that has a quorum by itself must not wait to hear the time from one that died before it had a vote.
@@ -122,12 +119,8 @@ async fn token_after_a_failed_join(cluster: &Cluster) {
     }
     cluster.retire(joining);
     restart(cluster, 1);
-    let produce = async || {
-        let mut client = connect_with_token(1, &key, PRODUCER, 0).await?;
-        let produced = client.produce_once(&Target::topic(TOPIC), batch(10)).await;
-        produced.map_err(|error| error.to_string())
-    };
-    cluster.retry("the only voter accepts a token", produce).await;
+    let error_at_age = async |days| Ok(code_of(produce(1, &key, days).await?));
+    expect_right_results(cluster, error_at_age).await;
     let request = RemoveNodeRequest { node: format!("n{joining}"), force: false };
     let remove = async |mut admin: Admin| admin.remove_node(request.clone()).await.map(drop);
     cluster.administer("the dead node is removed", remove).await;
@@ -167,13 +160,21 @@ async fn connect_with_token(
     connect(node, ClientOptions { token, ..client_options() }).await
 }
 
+/// Produces once with a token that is `days` old, and returns the node's error, if any.
+async fn produce(node: usize, key: &SigningKeys, days: i64) -> Result<Option<ClientError>, String> {
+    let mut client = connect_with_token(node, key, PRODUCER, days).await?;
+    Ok(client.produce_once(&Target::topic(TOPIC), batch(10)).await.err())
+}
+
+fn code_of(error: Option<ClientError>) -> Option<Code> {
+    error.map(|error| error.code().unwrap_or(Code::Unknown))
+}
+
 /// Waits until the node accepts a new token, and gives a final error for one that is a day old.
-async fn heal_and_expect_right_results(
+async fn expect_right_results(
     cluster: &Cluster,
-    node: usize,
     error_at_age: impl AsyncFn(i64) -> Result<Option<Code>, String>,
 ) {
-    isolate(cluster, node, false);
     for (days, expected) in [(0, None), (1, Some(Code::Unauthenticated))] {
         let is_judged = async || match error_at_age(days).await? {
             code if code == expected => Ok(()),

@@ -55,6 +55,8 @@ pub(super) struct LocalTime {
 pub(super) enum TimeSource {
     /// The node is alone, or its cluster may have nodes that report no clock.
     Machine,
+    /// The controller's only voter knows no clock but its own. That clock judges tokens, but expires no data.
+    OnlyVoter,
     Agreed {
         origin_ms: i64,
     },
@@ -157,10 +159,11 @@ impl ClockAgreement {
         match self.agreed_origin_ms {
             _ if self.has_old_protocol => TimeSource::Machine,
             Some(origin_ms) => TimeSource::Agreed { origin_ms },
+            None if origins.len() == 1 && self.is_only_voter => TimeSource::OnlyVoter,
             None => TimeSource::Unconfirmed {
                 origin_ms: latest,
                 is_disputed: latest.abs_diff(origins[0]) > DISPUTE_MS_MIN,
-                is_unchecked: origins.len() == 1 && !self.is_only_voter,
+                is_unchecked: origins.len() == 1,
             },
         }
     }

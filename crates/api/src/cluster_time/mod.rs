@@ -108,7 +108,7 @@ impl ClusterTime {
         change(&mut agreement, now);
         let source = agreement.decide(now);
         let origin_ms = match source {
-            TimeSource::Machine => NO_ORIGIN,
+            TimeSource::Machine | TimeSource::OnlyVoter => NO_ORIGIN,
             TimeSource::Agreed { origin_ms } | TimeSource::Unconfirmed { origin_ms, .. } => {
                 origin_ms
             }
@@ -137,6 +137,10 @@ impl Clock for ClusterTime {
 
     fn is_confirmed(&self) -> bool {
         matches!(self.update(|_, _| {}), TimeSource::Machine | TimeSource::Agreed { .. })
+    }
+
+    fn is_authoritative(&self) -> bool {
+        !matches!(self.update(|_, _| {}), TimeSource::Unconfirmed { .. })
     }
 
     fn is_unchecked(&self) -> bool {

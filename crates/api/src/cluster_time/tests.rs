@@ -122,8 +122,11 @@ fn the_only_voter_needs_no_peer_to_check_its_clock_but_one_to_confirm_it() {
     for (me, is_current, is_unchecked) in [(1, false, true), (2, true, true), (1, true, false)] {
         node.time.follow(&catalogue, Some(NodeId(me)), is_current);
         assert_eq!(node.time.is_unchecked(), is_unchecked, "node {me}, current: {is_current}");
+        assert_eq!(node.time.is_authoritative(), !is_unchecked, "node {me}, current: {is_current}");
         assert!(!node.time.is_confirmed());
     }
+    node.hear(2, 30);
+    assert!(!node.time.is_authoritative(), "a peer disputes the time");
 }
 
 #[test]

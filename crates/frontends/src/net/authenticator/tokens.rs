@@ -193,7 +193,8 @@ impl Authenticator {
     fn token_denial(&self, error: TokenError) -> Denied {
         let is_due_to_time = matches!(error, TokenError::Expired | TokenError::TooEarly);
         // A node that has had no policy since its start may not know either that it has peers.
-        if is_due_to_time && (!self.clock.is_confirmed() || self.gate.waits_for_first_policy()) {
+        let is_in_doubt = || !self.clock.is_authoritative() || self.gate.waits_for_first_policy();
+        if is_due_to_time && is_in_doubt() {
             let reason = "the token is not valid by its clock, which the cluster has not confirmed";
             return not_known_yet(reason.into());
         }
