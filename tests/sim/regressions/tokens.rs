@@ -55,7 +55,7 @@ async fn valid_token_at_a_clock_that_is_ahead(cluster: &Cluster) {
     let error_at_age = async |days: i64| {
         let mut admin = connect_with_token(WRONG, &key, rights::ADMIN, days).await?.admin();
         let status = admin.cluster_status(ClusterStatusRequest {}).await;
-        Ok(status.err().and_then(|error| error.code()))
+        Ok(code_of(status.err()))
     };
     restart_cut_off(cluster, WRONG, 2 * DAY_MS);
     for _ in 0..10 {
