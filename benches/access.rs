@@ -4,10 +4,10 @@
 #![allow(clippy::unwrap_used, missing_docs, reason = "a bench ends at the first failure")]
 
 use criterion::{Criterion, criterion_group, criterion_main};
-use duramen::access::{
+use duramen_metadata::access::{
     Action, AuthorizationCache, Evaluator, Gate, Policies, Policy, PolicyState, RULES_MAX,
 };
-use duramen::model::{Caller, Proof};
+use duramen_model::{Caller, Proof};
 use std::fmt::Write;
 use std::hint::black_box;
 

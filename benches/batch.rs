@@ -6,7 +6,7 @@ use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_m
 use duramen::log::batch::{
     BatchBuilder, BatchLimits, Compression, ValidBatches, records, validate, verify_crc,
 };
-use duramen::model::{Offset, Timestamp};
+use duramen_model::{Offset, Timestamp};
 use std::hint::black_box;
 
 /// Records and bytes of each value.

@@ -6,7 +6,7 @@ use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_mai
 use duramen::log::batch::{BatchBuilder, ValidBatches};
 use duramen::log::disk::RealDisk;
 use duramen::log::{Entry, EntryPayload, Log, LogOptions, ReadMode, ReadOutcome};
-use duramen::model::{Offset, RaftIndex, Record, SystemClock, Term, Timestamp};
+use duramen_model::{Offset, RaftIndex, Record, SystemClock, Term, Timestamp};
 use std::hint::black_box;
 use std::path::Path;
 use std::sync::Arc;

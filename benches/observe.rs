@@ -4,8 +4,8 @@
 #![allow(missing_docs, reason = "a bench")]
 
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use duramen::model::{Clock, SystemClock};
-use duramen::observe::{Answer, Hub, HubLimits, MailLoad, MailboxLengthCounter, Receipt, Stamp};
+use duramen_model::{Clock, SystemClock};
+use duramen_observe::{Answer, Hub, HubLimits, MailLoad, MailboxLengthCounter, Receipt, Stamp};
 use slog::{Discard, Logger, o};
 use std::hint::black_box;
 use std::sync::Arc;

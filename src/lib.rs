@@ -1,34 +1,50 @@
 //! duramen is a commit log built from supervised actors. It runs as a single node or as a cluster.
 //!
-//! These modules, and the types in their public interfaces, stay compatible from release to release:
+//! Users' programs can rely on the names that the manual shows, which are in these modules:
 //!
-//! - [`node`]: builds a node from its settings; also the in-process API.
 //! - [`wire::client`]: the client. A program that needs nothing else should depend on the crate `duramen-client`.
-//! - [`log`]: the commit log as a plain library.
-//! - [`guards`]: TLS certificates, rate limiters, circuit breaker, retries.
+//! - [`wire::pb`]: the messages and services of the gRPC protocols, including those of plugins.
+//! - [`guards`]: rate limiters, a circuit breaker and retries.
 //! - [`testing`]: runs nodes inside a test's process, with fault injection and helpers that wait for and check results.
+//!   Its methods take the types of [`observe`], [`supervision`], [`ops::settings`] and [`log::disk::sim`].
 //!
+//! The rest of [`log`] is the commit log as a plain library, which may change in any release.
 //! `ARCHITECTURE.md` explains the crates and their modules.
 
 #![warn(missing_docs)]
 
 pub mod log;
-pub mod node;
 pub mod testing;
 
-pub use duramen_api as api;
 pub use duramen_guards as guards;
-pub use duramen_metadata::cluster;
-pub use duramen_model as model;
-pub use duramen_observe as observe;
-pub use duramen_ops as ops;
-pub use duramen_supervision as supervision;
 
 /// The client, and the protocol that it speaks.
 pub mod wire {
     pub use duramen_client as client;
-    pub use duramen_client::wire::*;
+    pub use duramen_client::wire::pb;
 }
+
+/// The faults that a test can inject into an actor's messages, and what became of a message.
+pub mod observe {
+    pub use duramen_observe::{Entry, MessageFault, Outcome};
+}
+
+/// The faults that a test can inject into an actor, and the states and events of actors.
+pub mod supervision {
+    pub use duramen_supervision::{
+        ActorPath, Event, EventKind, ExitReason, Fault, Load, State, TreeStatus,
+    };
+}
+
+/// The settings of a node that a test starts.
+pub mod ops {
+    pub use duramen_ops::settings;
+}
+
+/// Compiles the program in `docs/build/queue.md`.
+#[cfg(doctest)]
+#[doc = include_str!("../docs/build/queue.md")]
+struct QueueGuideDoctests;
 
 // The modules below are internal. Some are public only for the binary and the integration tests.
 #[doc(hidden)]
@@ -46,6 +62,8 @@ mod memory;
 mod metrics;
 mod mirror;
 #[doc(hidden)]
+pub mod node;
+#[doc(hidden)]
 pub mod partition;
 #[doc(hidden)]
 pub mod ports;
@@ -58,9 +76,3 @@ mod security;
 pub mod tiering;
 mod transactions;
 mod tree;
-#[doc(hidden)]
-pub use duramen_frontends::{self as frontends, net};
-#[doc(hidden)]
-pub use duramen_metadata::access;
-#[doc(hidden)]
-pub use duramen_services as services;

@@ -33,9 +33,6 @@ pub struct LocalReplica {
     pub wanted: Wanted,
 }
 
-#[doc(hidden)]
-pub use LocalReplica as Here;
-
 /// A Raft group's [`TargetMembers`], which survive restarts of the raft actor.
 pub type Wanted = Arc<ArcSwap<TargetMembers>>;
 

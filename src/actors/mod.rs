@@ -26,7 +26,6 @@ pub mod groups;
 pub mod handle;
 pub(crate) mod housekeeping;
 pub(crate) mod indexer;
-#[doc(hidden)]
 pub mod inspection;
 pub(crate) mod journal;
 pub mod log;
@@ -36,18 +35,7 @@ pub mod plugins;
 pub mod raft;
 pub mod replicator;
 pub(crate) mod task;
-#[doc(hidden)]
 pub mod tiering;
-
-// These re-exports keep the import paths of earlier releases working.
-#[doc(hidden)]
-pub use crate::diagnosis::{explain, observer};
-#[doc(hidden)]
-pub use crate::partition::{gather, peers, published, service_failures, table};
-#[doc(hidden)]
-pub use duramen_api::{
-    addresses, control, leadership, partition, presence, readers, readiness, topics,
-};
 
 /// Lets the other actors of this thread handle the messages that they already have, so that their output can be sent or
 /// synced together. Unlike a timer, this adds almost no delay on an idle thread.

@@ -29,7 +29,6 @@ pub(crate) mod node;
 mod nodes;
 mod progress;
 mod prune;
-#[doc(hidden)] // internal: public for the binary
 pub mod restore;
 mod reuse;
 mod run;

@@ -15,9 +15,6 @@ use crate::actors::controller::{
 use duramen_supervision::{ActorThread, Supervisor};
 use std::sync::Arc;
 
-#[doc(hidden)]
-pub use spawn_controller as controller_below;
-
 /// Adds the controller's actors below `supervisor`. They start with the supervision tree, and the formation actor then
 /// starts the controller's Raft group through `home`.
 pub fn spawn_controller(

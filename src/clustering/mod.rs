@@ -40,7 +40,7 @@ use duramen_ops::data_dir::{Cluster as ClusterRecord, DataDir};
 use duramen_ops::settings::Settings;
 use duramen_supervision::{Exhausted, Strategy, Supervisor};
 use parking_lot::Mutex;
-use peers::{KnownMembers, TellReplicas, follow_members_on, spawn_replicators};
+use peers::{KnownMembers, TellReplicas, follow_members, spawn_replicators};
 use slog::{o, warn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -293,7 +293,7 @@ impl ClusterComponentStarter {
             let parent = parent.clone();
             let shards = Arc::clone(&shards);
             let place = move |nodes: &BTreeSet<NodeId>| shards.place_replicators(nodes);
-            follow_members_on(peers, parent, place, parts.clone(), known.clone(), logger.clone())
+            follow_members(peers, parent, place, parts.clone(), known.clone(), logger.clone())
         });
     }
 }

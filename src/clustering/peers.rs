@@ -20,9 +20,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use spawn_replicators as replicators_below;
-
 const MEMBERS: &str = "members.json";
 
 /// Informs every replica of this node that a peer cannot be reached, or can be reached again.
@@ -134,23 +131,8 @@ pub fn spawn_replicators(root: &Supervisor) -> Supervisor {
 }
 
 /// Maintains a replicator for each other member and keeps the saved member list current, until the supervision tree
-/// stops. The caller must spawn this task only once the node has its identity.
-pub async fn follow_members(
-    peers: Arc<Peers>,
-    parent: Supervisor,
-    place: ActorThread,
-    parts: PeersParts,
-    known: KnownMembers,
-    logger: Logger,
-) {
-    let place = move |nodes: &BTreeSet<NodeId>| -> BTreeMap<NodeId, ActorThread> {
-        nodes.iter().map(|node| (*node, place.clone())).collect()
-    };
-    follow_members_on(peers, parent, place, parts, known, logger).await;
-}
-
-/// Like [`follow_members`], but `place` chooses the thread of each peer's replicator.
-pub(super) async fn follow_members_on(
+/// stops. `place` chooses each replicator's thread. The caller must spawn this task only once the node has its identity.
+pub(super) async fn follow_members(
     peers: Arc<Peers>,
     parent: Supervisor,
     place: impl Fn(&BTreeSet<NodeId>) -> BTreeMap<NodeId, ActorThread>,

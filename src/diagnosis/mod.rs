@@ -12,7 +12,3 @@ pub mod explain;
 pub(crate) mod explainer;
 pub(crate) mod health;
 pub mod observer;
-
-// These re-exports keep the import paths of earlier releases working.
-#[doc(hidden)]
-pub use crate::partition::service_failures;

@@ -28,7 +28,6 @@ impl Log {
     ///
     /// # Errors
     /// Returns a description of the first difference.
-    #[doc(hidden)]
     pub fn compare_with_files(
         &self,
         disk: &dyn Disk,

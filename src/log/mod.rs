@@ -35,17 +35,13 @@
 //! view.size_bytes() -> u64   view.segments() -> usize
 //! ```
 
-#[doc(hidden)]
 pub mod cold;
-#[doc(hidden)]
 pub mod compact;
 pub mod disk;
 pub mod frame;
 pub mod inspect;
-#[doc(hidden)]
 pub mod journal;
 pub mod producers;
-#[doc(hidden)]
 pub mod scrub;
 pub mod stable;
 
@@ -103,7 +99,6 @@ pub(crate) use local::{
     LocalRecordReader, LocallyReadBatches, LogAndColdFileReader, LogOrColdFileReadError,
 };
 pub use options::LogOptions;
-#[doc(hidden)]
 pub(crate) use space::FreeSpaceWaiter;
 pub(crate) use space::RESUME_BYTES;
 pub use space::{Priority, SpaceAccount, SpaceClaim};

@@ -152,7 +152,6 @@ impl Log {
     ///
     /// # Errors
     /// After [`LogError::DiskFull`], the segment stays active. Other errors poison the log.
-    #[doc(hidden)]
     pub fn close_segment(&mut self) -> Result<(), LogError> {
         self.check_alive()?;
         if self.active.segment.base == self.next_offset() {

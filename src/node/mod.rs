@@ -8,18 +8,12 @@ mod housekeeping;
 mod running;
 mod start;
 
-#[doc(hidden)]
-pub use crate::backup::restore;
 pub use crate::clustering::{controller, peers};
 pub use crate::mirror::MirrorPlan;
-#[doc(hidden)]
-pub use crate::ports;
-#[doc(hidden)]
-pub use crate::replicas::ReconcileError as PlantError;
+use crate::ports;
 pub use crate::replicas::{Partitions, ReconcileError};
 pub use crate::tree::{NodeError, Trace};
 pub use duramen_frontends::cluster::ClusterView;
-#[doc(hidden)]
 pub use start::offline;
 
 use crate::actors::replicator::Peers;

@@ -69,7 +69,6 @@ impl Node {
     }
 
     /// All ports for clients.
-    #[doc(hidden)]
     pub fn ports(&self) -> &crate::ports::RunningFrontendPorts {
         &self.ports
     }

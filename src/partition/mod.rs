@@ -19,7 +19,3 @@ pub mod service_failures;
 pub(crate) mod settled;
 pub mod table;
 pub(crate) mod tiered;
-
-// These re-exports keep the import paths of earlier releases working.
-#[doc(hidden)]
-pub use crate::actors::{groups, handle};

@@ -30,15 +30,12 @@ pub trait PeerPost: Connections {
     fn announce(&self, notice: CommitNotice);
 
     /// Queues this node's heartbeat, which replaces any unsent one.
-    #[doc(hidden)]
     fn post_heartbeat(&self, _to: NodeId, _heartbeat: NodeHeartbeat) {}
 
     /// Sets whether a Raft group's entries for a node are a copy, which yields to other entries.
-    #[doc(hidden)]
     fn set_copying(&self, _to: NodeId, _group: GroupId, _is_copy: bool) {}
 
     /// Returns whether a Raft group's entries for a node have been waiting to be sent for a while.
-    #[doc(hidden)]
     fn has_backlog(&self, _to: NodeId, _group: GroupId) -> bool {
         false
     }

@@ -433,7 +433,6 @@ impl Published {
         Some(self.view()?.size_bytes() + self.history().view().map_or(0, |cold| cold.size_bytes()))
     }
 
-    #[doc(hidden)]
     pub fn committed_index(&self) -> RaftIndex {
         RaftIndex(self.committed_index.load(Ordering::Acquire))
     }

@@ -9,7 +9,6 @@ pub(crate) mod guard;
 mod http;
 mod kafka;
 pub(crate) mod limits;
-#[doc(hidden)]
 pub mod port_limits;
 pub(crate) mod readiness;
 mod reports;

@@ -175,7 +175,6 @@ impl Partitions {
     }
 
     /// Returns the total bytes that the current replicas have appended, as leaders or followers.
-    #[doc(hidden)]
     pub fn appended_bytes(&self) -> u64 {
         let replicas = self.0.registry.all();
         let started = replicas.iter().filter_map(|(_, _, local)| local.started());

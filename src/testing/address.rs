@@ -48,7 +48,6 @@ impl Subnet {
     }
 
     /// Like [`Subnet::allocate`], but returns `None` if 127.0.0.1 is the only loopback address, as on macOS.
-    #[doc(hidden)]
     pub fn try_allocate() -> Option<Self> {
         let subnet = Self::allocate();
         TcpListener::bind((subnet.host(1), 0)).is_ok().then_some(subnet)
@@ -66,7 +65,6 @@ impl Subnet {
 
 /// The gossip addresses of one test cluster, which its nodes keep across restarts. Where possible, each node gets a
 /// loopback address of its own, so that no other process takes its port while it is down.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct GossipAddresses {
     subnet: Option<Subnet>,

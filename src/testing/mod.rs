@@ -36,7 +36,6 @@ mod cluster;
 mod control;
 mod failure_output;
 #[cfg(any(test, fuzzing))]
-#[doc(hidden)]
 pub mod fuzz;
 mod history;
 mod leaks;

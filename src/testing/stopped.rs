@@ -53,7 +53,6 @@ impl Stopped {
     }
 
     /// Changes the settings with which the node starts again.
-    #[doc(hidden)]
     pub fn change_settings(&mut self, change: impl FnOnce(&mut Settings)) {
         if let Some(kept) = &mut self.installation {
             change(&mut kept.settings);

@@ -26,7 +26,7 @@ ruff_and_mypy_in() { # FOLDER [ARGUMENT-OF-MYPY…]
 lint_python() {
   local folder
   python_tools
-  for folder in tests/external/{containers,deploy,kafka-faults,library,manual,mcp,schema-clients,store,trials} \
+  for folder in tests/external/{containers,deploy,kafka-faults,manual,mcp,schema-clients,store,trials} \
     examples/models tools/site; do
     ruff_and_mypy_in "$folder" .
   done

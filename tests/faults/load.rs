@@ -5,8 +5,8 @@ use crate::client_options;
 use crate::read::linearizable_end;
 use bytes::Bytes;
 use duramen::log::batch::BatchBuilder;
-use duramen::model::{Record, Timestamp};
-use duramen::wire::client::{Client, ClusterClient, ClusterOptions, Partitioning, ProducerOptions};
+use duramen_client::{Client, ClusterClient, ClusterOptions, Partitioning, ProducerOptions};
+use duramen_model::{Record, Timestamp};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -221,7 +221,7 @@ fn note(
     producer: u32,
     partition: u32,
     first: u64,
-    outcome: Result<u64, duramen::wire::client::ClientError>,
+    outcome: Result<u64, duramen_client::ClientError>,
 ) {
     let mut ledger = shared.ledger.lock().expect("nobody panics with it");
     match outcome {

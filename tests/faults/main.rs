@@ -164,7 +164,7 @@ fn cut_power(count: u32, seed: u64) -> bool {
 }
 
 /// For `read`, which the simulation uses with certificates.
-fn client_options() -> duramen::wire::client::ClientOptions {
+fn client_options() -> duramen_client::ClientOptions {
     Default::default()
 }
 

@@ -6,7 +6,7 @@ use crate::load::Load;
 use crate::read::linearizable_end;
 use crate::stage::{Stage, TOPIC};
 use duramen::testing::{Chance, block_on, until};
-use duramen::wire::client::Client;
+use duramen_client::Client;
 use futures_util::future::join_all;
 use std::io::{Read, Write};
 use std::net::TcpStream;

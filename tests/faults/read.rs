@@ -3,7 +3,7 @@
 use crate::checker::Copy;
 use crate::client_options;
 use duramen::log::batch::{self, BatchLimits};
-use duramen::wire::client::{Client, Consistency, FetchOptions, Position, Target};
+use duramen_client::{Client, Consistency, FetchOptions, Position, Target};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

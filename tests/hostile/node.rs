@@ -1,11 +1,11 @@
 //! The node under attack: the real program in its own process, and what can be observed of it.
 
 use crate::process::{EXE, Process};
-use duramen::guards::tls::{Authority, CertificateOwner, ClientTls, Issued, TlsFiles};
-use duramen::model::{Clock, SystemClock};
 use duramen::testing::free_port;
 use duramen::testing::{block_on, until_ok_async};
-use duramen::wire::client::{Client, ClientOptions};
+use duramen_client::{Client, ClientOptions};
+use duramen_guards::tls::{Authority, CertificateOwner, ClientTls, Issued, TlsFiles};
+use duramen_model::{Clock, SystemClock};
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -205,7 +205,7 @@ impl Node {
     }
 
     fn make_topics(&mut self, is_tls: bool) {
-        use duramen::wire::pb::duramen::v1 as pb;
+        use duramen_client::wire::pb::duramen::v1 as pb;
         let small = [("retention_bytes", "40MiB"), ("segment_bytes_max", "17MiB")];
         let values = small.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
         let small = pb::TopicSettings { values: values.collect() };

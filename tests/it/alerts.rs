@@ -1,15 +1,15 @@
 // Faults raise alerts, and reactions last as long as their alert. `.ci/check alerts` does so with the default interval.
 
 use crate::harness::binary::{http, run};
-use duramen::api::partition::PartitionApi;
 use duramen::log::disk::SimDisk;
-use duramen::model::{Record, Timestamp};
-use duramen::observe::alerts::kinds;
-use duramen::ops::settings::Settings;
-use duramen::supervision::Fault;
 use duramen::testing::{Cluster, LoadPlan, PATIENCE, TestNode, block_on, eventually};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_api::partition::PartitionApi;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::{Record, Timestamp};
+use duramen_observe::alerts::kinds;
+use duramen_ops::settings::Settings;
 use duramen_sim::simulate;
+use duramen_supervision::Fault;
 use pb::observe_client::ObserveClient;
 use serde_json::Value;
 use std::sync::Arc;

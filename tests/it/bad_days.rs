@@ -3,12 +3,12 @@
 
 use crate::frontends::kafka_answers;
 use crate::harness::binary::{Binary, run, serve};
-use duramen::api::partition::{PartitionApi, PartitionState, PendingAck, ProduceError};
 use duramen::log::batch::Compression;
 use duramen::log::disk::sim::{CrashMode, DiskCall, Errno, Fault, SimDisk};
-use duramen::model::{Durability, Offset, Record, Timestamp};
-use duramen::ops::settings::ByteSize;
 use duramen::testing::{TestNode, What, block_on, until};
+use duramen_api::partition::{PartitionApi, PartitionState, PendingAck, ProduceError};
+use duramen_model::{Durability, Offset, Record, Timestamp};
+use duramen_ops::settings::ByteSize;
 use kafka_protocol::error::ResponseError;
 use std::path::Path;
 use std::time::Duration;

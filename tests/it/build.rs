@@ -1,6 +1,6 @@
 //! Rules for the build: the profiles in `Cargo.toml`, and the generated code.
 
-use duramen::wire::pb::DESCRIPTORS;
+use duramen_client::wire::pb::DESCRIPTORS;
 use prost::Message;
 use prost_types::FileDescriptorSet;
 use std::collections::BTreeMap;

@@ -6,23 +6,23 @@ use duramen::actors::controller::{
     PeerCalls, ReplicaControl,
 };
 use duramen::actors::handle::PartitionHandle;
-use duramen::api::control::{
+use duramen::node::controller::spawn_controller;
+use duramen::raft::Membership;
+use duramen::testing::{PATIENCE, TestNode, until_async, until_ok_async};
+use duramen_api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
 };
-use duramen::api::leadership::Leadership;
-use duramen::api::partition::PartitionApi;
-use duramen::api::presence::{Presence, PresenceBoard, Present, Seen};
-use duramen::cluster::{
+use duramen_api::leadership::Leadership;
+use duramen_api::partition::PartitionApi;
+use duramen_api::presence::{Presence, PresenceBoard, Present, Seen};
+use duramen_metadata::cluster::{
     Catalogue, Command, NodeReport, NodeState, Outcome, RejectionKind, ReplicaState, TopicSettings,
 };
-use duramen::model::{GroupId, NodeId, Record, ReplicaId, SystemClock, Term, Timestamp, TopicName};
-use duramen::node::controller::spawn_controller;
-use duramen::observe::{Hub, HubLimits};
-use duramen::raft::Membership;
-use duramen::supervision::{
+use duramen_model::{GroupId, NodeId, Record, ReplicaId, SystemClock, Term, Timestamp, TopicName};
+use duramen_observe::{Hub, HubLimits};
+use duramen_supervision::{
     Environment, Exhausted, Strategy, Supervisor, SupervisorSpec, TreeHandle,
 };
-use duramen::testing::{PATIENCE, TestNode, until_async, until_ok_async};
 use slog::{Logger, o};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};

@@ -2,9 +2,9 @@
 
 use crate::harness::binary::{http, run};
 use crate::tls::Pki;
-use duramen::supervision::{Fault, State};
 use duramen::testing::{TestNode, block_on};
 use duramen_store::Store;
+use duramen_supervision::{Fault, State};
 use futures_util::FutureExt;
 
 /// The parts that end the node.

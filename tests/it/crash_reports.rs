@@ -3,19 +3,19 @@
 
 use crate::harness::binary::run;
 use crate::harness::{Lines, client, on_a_system, one_record, settings, silent};
-use duramen::api::partition::PartitionState;
-use duramen::model::SystemClock;
 use duramen::node::{Node, Surroundings};
-use duramen::observe::{CrashSink, Hub, HubLimits, MessageFault};
-use duramen::ops::crash::{self, CrashStore};
-use duramen::ops::logger;
-use duramen::ops::settings::{LogFormat, Settings};
-use duramen::supervision::{
+use duramen::testing::until_async;
+use duramen_api::partition::PartitionState;
+use duramen_model::SystemClock;
+use duramen_observe::{CrashSink, Hub, HubLimits, MessageFault};
+use duramen_ops::crash::{self, CrashStore};
+use duramen_ops::logger;
+use duramen_ops::settings::{LogFormat, Settings};
+use duramen_sim::simulate;
+use duramen_supervision::{
     ActorPath, ActorThread, Backoff, ChildSpec, Environment, Exhausted, Fault, Intensity, State,
     Strategy, Supervisor, SupervisorSpec,
 };
-use duramen::testing::until_async;
-use duramen_sim::simulate;
 use serde_json::Value;
 use std::path::Path;
 use std::sync::Arc;
@@ -277,7 +277,7 @@ fn a_storm_of_crashes_leaves_few_reports_and_each_crash_is_counted() {
 #[test]
 #[cfg(all(target_os = "linux", target_arch = "x86_64", target_env = "gnu"))]
 fn a_report_survives_a_power_cut() {
-    use duramen::observe::{CrashEvent, CrashReason, CrashReport};
+    use duramen_observe::{CrashEvent, CrashReason, CrashReport};
     use duramen_sim::{Machine, PowerCutDataLoss};
 
     simulate(|| {
@@ -285,7 +285,7 @@ fn a_report_survives_a_power_cut() {
         let writer = machine.spawn(move || {
             let store = CrashStore::new(&settings(&machine.directory()), silent());
             store.take(CrashReport {
-                at: duramen::model::Timestamp(0),
+                at: duramen_model::Timestamp(0),
                 at_ns: 0,
                 path: RAFT.into(),
                 event: CrashEvent::Exit,

@@ -2,12 +2,12 @@
 
 use crate::frontends::kafka::{Client as KafkaClient, fetch, fetched};
 use crate::harness::binary::{http, run};
-use duramen::api::partition::{PartitionApi, ReadError};
 use duramen::log::scrub::{FileCheckOutcome, FileCheckStepOutcome, ReplicaFileSet};
-use duramen::model::{Offset, Record, Timestamp};
-use duramen::ops::settings::Settings;
 use duramen::testing::{Cluster, TestNode, block_on};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_api::partition::{PartitionApi, ReadError};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::{Offset, Record, Timestamp};
+use duramen_ops::settings::Settings;
 use kafka_protocol::error::ResponseError;
 use serde_json::Value;
 use std::fs;
@@ -168,7 +168,7 @@ fn a_bit_flipped_in_ten_old_files_is_found_not_served_and_repaired() {
     assert!(incarnation(node, "plain") > old, "it does not vote under its old number");
     assert_eq!((checked(node, "").len(), damaged_files(node)), (0, 0));
     let audit =
-        cluster.node(good).data_dir().join(duramen::ops::audit::DIRECTORY).join("current.jsonl");
+        cluster.node(good).data_dir().join(duramen_ops::audit::DIRECTORY).join("current.jsonl");
     cluster.until("the repair is audited", |_| {
         fs::read_to_string(&audit).is_ok_and(|lines| lines.contains("repair plain/0 on n"))
     });
@@ -236,7 +236,7 @@ fn a_single_node_finds_damage_by_itself_mends_indexes_and_serves_no_damage_on_an
     let cluster = Cluster::start_with(1, |all| all.check.interval = Some(Duration::from_secs(1)));
     let node = cluster.node(1);
     expect(node, "topic alter log --set segment_bytes_max=64KiB", 0, "");
-    node.await_message("log/0/log/flush", "Configure", duramen::observe::Outcome::Done);
+    node.await_message("log/0/log/flush", "Configure", duramen_observe::Outcome::Done);
     fill(&cluster, "log", 0, 4);
     let indexes = ["index", "time"].map(|ending| files(node, "log", 0, ending).remove(0));
     let intact = indexes.clone().map(|file| fs::read(file).unwrap());

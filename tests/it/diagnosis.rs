@@ -4,17 +4,17 @@
 
 use crate::harness::binary::run;
 use crate::harness::{Lines, client, on_a_system, one_record, settings};
-use duramen::api::partition::{PartitionApi, ProduceError};
 use duramen::diagnosis::explain::{Explanation, Reason, Subject};
 use duramen::log::disk::sim::SimDisk;
-use duramen::model::{Clock, Durability, Record, SystemClock, Timestamp};
 use duramen::node::{Node, Surroundings};
-use duramen::observe::MessageFault;
-use duramen::ops::logger::{LoggerHandle, start_on};
-use duramen::ops::settings::{LogFormat, Settings};
 use duramen::testing::{until_async, until_ok_async};
-use duramen::wire::client::{Client, ClientOptions};
-use duramen::wire::pb::duramen::v1::{FetchRequest, ProduceRequest};
+use duramen_api::partition::{PartitionApi, ProduceError};
+use duramen_client::wire::pb::duramen::v1::{FetchRequest, ProduceRequest};
+use duramen_client::{Client, ClientOptions};
+use duramen_model::{Clock, Durability, Record, SystemClock, Timestamp};
+use duramen_observe::MessageFault;
+use duramen_ops::logger::{LoggerHandle, start_on};
+use duramen_ops::settings::{LogFormat, Settings};
 use duramen_sim::simulate;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -311,7 +311,7 @@ fn a_consumer_that_does_not_read_is_named_with_its_address() {
             let holds = || {
                 let readers = scenario.node.log().published().readers().list();
                 readers.first().is_some_and(|reader| {
-                    reader.wait == duramen::api::readers::ReaderWait::Client && reader.next.0 > 0
+                    reader.wait == duramen_api::readers::ReaderWait::Client && reader.next.0 > 0
                 })
             };
             until_async("the stream waits for its client", async || holds()).await;

@@ -1,11 +1,11 @@
 // A failing part of a node affects no other part.
 
 use crate::harness::one_record;
-use duramen::api::partition::{PartitionApi, PartitionState, ProduceError};
-use duramen::model::{Offset, Record, Timestamp};
-use duramen::supervision::{Fault, State};
 use duramen::testing::{LoadPlan, TestNode, What, block_on};
-use duramen::wire::pb::duramen::v1::log_client::LogClient;
+use duramen_api::partition::{PartitionApi, PartitionState, ProduceError};
+use duramen_client::wire::pb::duramen::v1::log_client::LogClient;
+use duramen_model::{Offset, Record, Timestamp};
+use duramen_supervision::{Fault, State};
 use std::collections::BTreeMap;
 
 const LOG: &str = "node/partitions/log/0/log";

@@ -1,7 +1,7 @@
 // Files go in as people have them: CSV by key, JSON Lines, and exported records byte for byte.
 
 use crate::harness::binary::{Binary, run};
-use duramen::wire::client::partition_of_key;
+use duramen_client::partition_of_key;
 use serde_json::{Value, json};
 use std::process::Output;
 

@@ -3,12 +3,12 @@
 
 use crate::harness::binary::run;
 use crate::holes::done;
-use duramen::api::partition::{PartitionApi, ProduceError};
-use duramen::cluster::{Command, TopicSettings};
 use duramen::log::disk::{Disk, SimDisk};
-use duramen::model::{NodeId, Record, Timestamp, TopicName};
-use duramen::ops::settings::{ByteSize, Settings};
 use duramen::testing::{Cluster, TestNode, block_on};
+use duramen_api::partition::{PartitionApi, ProduceError};
+use duramen_metadata::cluster::{Command, TopicSettings};
+use duramen_model::{NodeId, Record, Timestamp, TopicName};
+use duramen_ops::settings::{ByteSize, Settings};
 use duramen_sim::simulate;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 
 use crate::harness::binary::{Binary, EXE, run};
 use crate::harness::process::Process;
-use duramen::supervision::Fault;
 use duramen::testing::{Cluster, until};
+use duramen_supervision::Fault;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs::{self, File};

@@ -2,13 +2,13 @@
 //! end. Kafka's clients have tests of their own.
 
 use crate::harness::binary::{http, run};
-use duramen::api::partition::PartitionApi;
-use duramen::api::producers::Marker;
 use duramen::log::batch::BatchBuilder;
-use duramen::model::{Record, Timestamp};
 use duramen::testing::{TestNode, block_on};
-use duramen::wire::pb::duramen::v1 as pb;
-use duramen::wire::pb::log::v1 as proglog;
+use duramen_api::partition::PartitionApi;
+use duramen_api::producers::Marker;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::log::v1 as proglog;
+use duramen_model::{Record, Timestamp};
 use pb::fetch_request::Position;
 use pb::log_client::LogClient;
 use serde_json::{Value, json};
@@ -193,7 +193,7 @@ fn of_transactions_all_read_the_committed_records_and_a_group_at_the_markers_has
 
 #[test]
 fn a_linearizable_read_names_the_open_transaction_that_it_waits_for() {
-    use duramen::wire::client::{self, ClusterClient, Consistency, FetchOptions, Target};
+    use duramen_client::{ClusterClient, Consistency, FetchOptions, Target};
     duramen_sim::simulate(|| {
         let node = TestNode::start();
         begin(&node, 1, 1);
@@ -202,7 +202,7 @@ fn a_linearizable_read_names_the_open_transaction_that_it_waits_for() {
         let cluster =
             block_on(ClusterClient::connect(&addresses, Default::default(), None)).unwrap();
         let options = FetchOptions {
-            position: client::Position::Start,
+            position: duramen_client::Position::Start,
             chunk_bytes_max: 0,
             records_max: None,
             follow: false,

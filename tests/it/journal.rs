@@ -1,16 +1,16 @@
 //! The journal and the pool of threads in a node: shared syncs, power cuts, failures, and a log that hangs.
 
 use crate::harness::binary::{Binary, http, run, serve};
-use duramen::api::partition::{PartitionApi, PartitionState};
 use duramen::log::disk::sim::{CrashMode, DiskCall, Fault};
 use duramen::log::disk::{Disk, RealDisk, SimDisk};
 use duramen::log::journal::JournalFiles;
-use duramen::model::{Offset, Record, Timestamp};
-use duramen::ops::settings::ByteSize;
-use duramen::supervision::State;
 use duramen::testing::{TestNode, block_on, until_ok};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_api::partition::{PartitionApi, PartitionState};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::{Offset, Record, Timestamp};
+use duramen_ops::settings::ByteSize;
 use duramen_sim::simulate;
+use duramen_supervision::State;
 use futures_util::future::join_all;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -177,10 +177,10 @@ fn a_log_that_hangs_holds_up_only_itself() {
         let held = node.log().propose_records(record(0)).unwrap();
         has_entered.recv().unwrap();
         // This one sleeps without having said that it may block.
-        let delay = duramen::observe::MessageFault::Delay(Duration::from_secs(3));
+        let delay = duramen_observe::MessageFault::Delay(Duration::from_secs(3));
         node.on_message("busy/0/log/flush", "Write", 1, delay);
         let late = node.partition("busy", 0).propose_records(record(0)).unwrap();
-        node.await_message("busy/0/log/flush", "Write", duramen::observe::Outcome::Handling);
+        node.await_message("busy/0/log/flush", "Write", duramen_observe::Outcome::Handling);
         let propose = |n| node.partition("busy", n).propose_records(record(0)).unwrap();
         assert!(block_on(join_all((1..PARTITIONS).map(propose))).iter().all(Result::is_ok));
         assert_eq!(node.partition("busy", 0).high_watermark(), Offset(0), "the others were first");
@@ -205,10 +205,10 @@ fn a_log_prepares_no_spare_segment_while_other_appends_wait_for_the_disk() {
         };
         let has_spare = || disk.calls_on(DiskCall::Create, "spare.store") > 0;
 
-        let delay = duramen::observe::MessageFault::Delay(Duration::from_secs(3));
+        let delay = duramen_observe::MessageFault::Delay(Duration::from_secs(3));
         node.on_message("busy/0/log/flush", "Write", 1, delay);
         let late = node.partition("busy", 0).propose_records(record(0)).unwrap();
-        node.await_message("busy/0/log/flush", "Write", duramen::observe::Outcome::Handling);
+        node.await_message("busy/0/log/flush", "Write", duramen_observe::Outcome::Handling);
         append(1 << 20);
         block_on(late).unwrap();
         assert!(!has_spare());

@@ -5,8 +5,8 @@
 use duramen::log::batch::BatchBuilder;
 use duramen::log::disk::{Disk, RealDisk};
 use duramen::log::{Entry, EntryPayload, Log, LogOptions};
-use duramen::model::{Record, SystemClock, Term, Timestamp};
-use duramen::ops::data_dir::DataDir;
+use duramen_model::{Record, SystemClock, Term, Timestamp};
+use duramen_ops::data_dir::DataDir;
 use duramen_sim::{Machine, PowerCutDataLoss, simulate};
 use std::sync::Arc;
 

@@ -1,11 +1,11 @@
 //! A node stays within its memory budget, and says what holds it.
 
 use crate::harness::binary::{http, run};
-use duramen::api::partition::{PartitionApi, ProduceError};
 use duramen::log::disk::sim::SimDisk;
-use duramen::model::{Record, Timestamp};
-use duramen::ops::settings::{ByteSize, Settings};
 use duramen::testing::{Cluster, TestNode, block_on, until, until_ok};
+use duramen_api::partition::{PartitionApi, ProduceError};
+use duramen_model::{Record, Timestamp};
+use duramen_ops::settings::{ByteSize, Settings};
 use serde_json::{Value, json};
 
 /// Gives a node 1.6 MiB for the queue, 2.2 MiB for entries, and 3.5 MiB for indexes.

@@ -4,18 +4,20 @@
 use crate::harness::binary::{Binary, EXE, run};
 use crate::harness::{on_a_system, settings, silent};
 use crate::holes;
-use duramen::api::partition::{PartitionApi, ProduceError};
-use duramen::model::{Offset, TopicName};
 use duramen::node::{MirrorPlan, Node, NodeError, Surroundings};
-use duramen::ops::data_dir::DataDirError;
-use duramen::ops::settings::ByteSize;
-use duramen::supervision::State;
 use duramen::testing::{TestNode, until_async};
-use duramen::wire::client::{
+use duramen_api::partition::{PartitionApi, ProduceError};
+use duramen_client::wire::pb::duramen::v1::{
+    AlterTopicRequest, CreateTopicRequest, DeleteTopicRequest,
+};
+use duramen_client::{
     Bearer, Client, ClientError, ClientOptions, ClusterClient, ClusterOptions, Consistency,
     FetchOptions, Partitioning, Position, ProducerOptions, Target,
 };
-use duramen::wire::pb::duramen::v1::{AlterTopicRequest, CreateTopicRequest, DeleteTopicRequest};
+use duramen_model::{Offset, TopicName};
+use duramen_ops::data_dir::DataDirError;
+use duramen_ops::settings::ByteSize;
+use duramen_supervision::State;
 use std::fs::{self, File};
 use std::net::TcpListener;
 use std::path::Path;
@@ -109,7 +111,7 @@ async fn cluster_of(addr: &str) -> ClusterClient {
 
 fn batch(values: &[&str]) -> bytes::Bytes {
     use duramen::log::batch::BatchBuilder;
-    use duramen::model::{Record, Timestamp};
+    use duramen_model::{Record, Timestamp};
     let mut builder = BatchBuilder::new();
     for value in values {
         builder.push(&Record::of_value(value.as_bytes().to_vec(), Timestamp(7))).unwrap();

@@ -3,13 +3,13 @@
 use crate::harness::binary::{Binary, EXE, run};
 use crate::harness::process::Process;
 use crate::harness::{client, on_a_system, one_record, settings, silent};
-use duramen::api::observe::Action;
 use duramen::node::Node;
-use duramen::observe::{MessageFault, Outcome};
 use duramen::testing::{until, until_async, until_ok, until_ok_async};
-use duramen::wire::client::{Client, ClientOptions};
-use duramen::wire::pb::duramen::v1::log_client::LogClient;
-use duramen::wire::pb::duramen::v1::{ProduceRequest, TapRequest};
+use duramen_api::observe::Action;
+use duramen_client::wire::pb::duramen::v1::log_client::LogClient;
+use duramen_client::wire::pb::duramen::v1::{ProduceRequest, TapRequest};
+use duramen_client::{Client, ClientOptions};
+use duramen_observe::{MessageFault, Outcome};
 use serde_json::Value;
 use std::io::Write;
 use std::process::{Command, Output, Stdio};

@@ -2,12 +2,12 @@
 //! `DURAMEN_STORM=200` sets how often; with `--nocapture` the figures are printed.
 
 use duramen::actors::handle::PartitionHandle;
-use duramen::api::partition::PartitionApi;
-use duramen::model::{Record, Timestamp};
-use duramen::observe::MessageFault;
-use duramen::supervision::{Event, EventKind, Fault};
 use duramen::testing::{LoadPlan, PATIENCE, TestNode, What, block_on, until};
-use duramen::wire::client::{Client, ClientOptions};
+use duramen_api::partition::PartitionApi;
+use duramen_client::{Client, ClientOptions};
+use duramen_model::{Record, Timestamp};
+use duramen_observe::MessageFault;
+use duramen_supervision::{Event, EventKind, Fault};
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

@@ -2,13 +2,13 @@
 //! and return after a restart. None starts without the files that hold its vote.
 
 use crate::harness::binary::http;
-use duramen::api::partition::{PartitionApi, PartitionState};
-use duramen::cluster::{Catalogue, Hosted, Placement, Replica, ReplicaState, Topic, TopicSettings};
-use duramen::model::{
-    Durability, NodeId, Offset, Record, ReplicaId, Timestamp, TopicId, TopicName,
-};
-use duramen::supervision::State;
 use duramen::testing::{LoadPlan, TestNode, block_on};
+use duramen_api::partition::{PartitionApi, PartitionState};
+use duramen_metadata::cluster::{
+    Catalogue, Hosted, Placement, Replica, ReplicaState, Topic, TopicSettings,
+};
+use duramen_model::{Durability, NodeId, Offset, Record, ReplicaId, Timestamp, TopicId, TopicName};
+use duramen_supervision::State;
 use std::fs;
 
 const ME: NodeId = NodeId(1);

@@ -2,16 +2,16 @@
 
 use crate::harness::binary::{Binary, run, signal_to};
 use crate::harness::one_record;
-use duramen::api::partition::{PartitionApi, PendingAck, ProduceError};
 use duramen::log::batch::{BatchBuilder, BatchHeader, Compression};
 use duramen::log::disk::SimDisk;
-use duramen::model::{Offset, Record, Timestamp};
-use duramen::ops::settings::{Settings, Value as _, WhenUnavailable};
-use duramen::supervision::{Fault, State};
 use duramen::testing::{Cluster, PATIENCE, TestNode, block_on, runtime, until};
-use duramen::wire::client::{ClusterClient, ClusterOptions, JobResult};
-use duramen::wire::pb::duramen::plugin::v1 as pb;
-use duramen::wire::pb::duramen::v1::log_client::LogClient;
+use duramen_api::partition::{PartitionApi, PendingAck, ProduceError};
+use duramen_client::wire::pb::duramen::plugin::v1 as pb;
+use duramen_client::wire::pb::duramen::v1::log_client::LogClient;
+use duramen_client::{ClusterClient, ClusterOptions, JobResult};
+use duramen_model::{Offset, Record, Timestamp};
+use duramen_ops::settings::{Settings, Value as _, WhenUnavailable};
+use duramen_supervision::{Fault, State};
 use pb::plugin_server::{Plugin, PluginServer};
 use serde_json::Value;
 use std::net::SocketAddr;
@@ -140,7 +140,7 @@ fn a_changed_batch_stays_in_its_transaction_and_a_marker_passes_no_plugin() {
     block_on(node.until_some("it is queued", |node| propose(node).ok())).unwrap();
     assert_eq!(node.log().stable_offset(), Offset(0));
     let marker =
-        duramen::api::producers::Marker { producer_id: 9, epoch: 0, number: 1, is_commit: true };
+        duramen_api::producers::Marker { producer_id: 9, epoch: 0, number: 1, is_commit: true };
     block_on(node.log().propose_marker(marker).unwrap()).unwrap();
     let records = block_on(node.log().read_records(Offset(0), 9, 999)).unwrap();
     let values: Vec<_> = records.iter().map(|(_, record)| record.value.as_deref()).collect();

@@ -5,17 +5,17 @@ use crate::harness::binary::{Binary, http, run};
 use crate::harness::cluster::BinaryCluster;
 use crate::holes::done;
 use bytes::Bytes;
-use duramen::api::partition::{Ack, PartitionApi, ProduceError};
-use duramen::cluster::Command;
 use duramen::log::batch::{BatchBuilder, BatchLimits, records};
 use duramen::log::producers::PRODUCERS_MAX;
-use duramen::model::{Record, Timestamp, TopicName};
-use duramen::observe::MessageFault;
 use duramen::testing::{TestNode, block_on, runtime, until, until_ok};
-use duramen::wire::client::{
+use duramen_api::partition::{Ack, PartitionApi, ProduceError};
+use duramen_client::{
     Client, ClientError, ClientOptions, ClusterClient, ClusterOptions, ClusterProducer,
     Consistency, FetchOptions, Partitioning, Position, ProducerOptions, Target,
 };
+use duramen_metadata::cluster::Command;
+use duramen_model::{Record, Timestamp, TopicName};
+use duramen_observe::MessageFault;
 use duramen_sim::simulate;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -3,10 +3,10 @@
 use crate::harness::binary::{Binary, run};
 use crate::harness::free_addr;
 use duramen::log::disk::sim::SimDisk;
-use duramen::ops::settings::ByteSize;
 use duramen::testing::{Cluster, TestNode, until, until_ok_async};
-use duramen::wire::client::{ClientError, ClusterClient, ClusterOptions, JobResult, Queue};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{ClientError, ClusterClient, ClusterOptions, JobResult, Queue};
+use duramen_ops::settings::ByteSize;
 use pb::settled_message::Verdict;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,7 +2,7 @@
 
 use crate::harness::binary::{Binary, run};
 use duramen::testing::{Cluster, block_on, runtime, until};
-use duramen::wire::client::{ClusterClient, ClusterOptions};
+use duramen_client::{ClusterClient, ClusterOptions};
 use serde_json::{Value, json};
 
 /// The exit code, standard output and standard error of a command.

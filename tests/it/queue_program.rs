@@ -3,7 +3,7 @@
 use crate::harness::binary::{Binary, EXE, run};
 use crate::harness::process::Process;
 use duramen::testing::{block_on, until, until_ok};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use pb::queue_client::QueueClient;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};

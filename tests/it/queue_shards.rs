@@ -4,8 +4,8 @@ use crate::harness::binary::{Binary, run};
 use crate::harness::free_addr;
 use crate::harness::slow_link::SlowLink;
 use duramen::testing::{Cluster, block_on, until, until_async, until_ok_async};
-use duramen::wire::client::{Client, ClientOptions, Queue};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Client, ClientOptions, Queue};
 use duramen_sim::simulate;
 use pb::settled_message::Verdict;
 use std::collections::BTreeSet;
@@ -143,7 +143,7 @@ async fn a_worker_that_settles_after_each_dequeue_gets_all_fairness_keys_of_all_
     let mut messages = Vec::new();
     let mut counts = [0; 2];
     for key in (0..1000).map(|number: u32| number.to_string()) {
-        let shard = duramen::wire::client::partition_of_key(key.as_bytes(), 2) as usize;
+        let shard = duramen_client::partition_of_key(key.as_bytes(), 2) as usize;
         if counts[shard] < 80 {
             let fairness_key = format!("{shard}-{}", counts[shard] / 40);
             messages.push(pb::QueueMessage { fairness_key, ..message(0, &key) });

@@ -2,7 +2,7 @@
 
 use crate::harness::binary::{Binary, http};
 use duramen::testing::{Cluster, PATIENCE, block_on, runtime, until};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use pb::queue_client::QueueClient;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

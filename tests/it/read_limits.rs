@@ -6,13 +6,13 @@ use crate::frontends::kafka::{Client as Kafka, fetch};
 use crate::frontends::kafka_groups::topic;
 use crate::harness::binary::http;
 use bytes::Bytes;
-use duramen::api::partition::PartitionApi;
 use duramen::log::batch::{self, BatchBuilder};
-use duramen::model::{Record, Timestamp};
 use duramen::testing::{TestNode, block_on, until_ok};
-use duramen::wire::client::{Admin, Client, ClientOptions};
-use duramen::wire::convert::MESSAGE_BYTES_MAX_KEY;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_api::partition::PartitionApi;
+use duramen_client::wire::convert::MESSAGE_BYTES_MAX_KEY;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Admin, Client, ClientOptions};
+use duramen_model::{Record, Timestamp};
 use duramen_store::Store;
 use pb::log_client::LogClient;
 

@@ -5,14 +5,14 @@ use crate::harness::binary::{Binary, EXE, run};
 use crate::harness::free_addr;
 use crate::harness::process::Process;
 use duramen::log::batch::BatchBuilder;
-use duramen::model::{Offset, Record, Timestamp};
 use duramen::testing::{Cluster, PATIENCE, block_on};
-use duramen::wire::client::{
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::log::v1 as proglog;
+use duramen_client::{
     ClusterClient, ClusterOptions, Consistency, FetchOptions, Partitioning, Position,
     ProducerOptions, Target,
 };
-use duramen::wire::pb::duramen::v1 as pb;
-use duramen::wire::pb::log::v1 as proglog;
+use duramen_model::{Offset, Record, Timestamp};
 use pb::fetch_request::Position as At;
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};

@@ -2,7 +2,7 @@
 
 use crate::harness::binary::{http, http_with, run};
 use duramen::testing::{Cluster, TestNode, block_on, until};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use serde_json::{Value, json};
 
 const ORDER: &str = r#"{"type":"record","name":"Order","fields":[{"name":"id","type":"long"},

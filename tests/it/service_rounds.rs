@@ -2,10 +2,10 @@
 
 use crate::frontends::memory::MemoryPartition;
 use crate::services::{Add, Counters, serve};
-use duramen::api::partition::{PartitionApi, ProduceError};
-use duramen::model::Offset;
-use duramen::services::host::{ServiceHandle, ServiceUnavailable};
 use duramen_api::fast_commits::FAST_COMMIT_MEMORY;
+use duramen_api::partition::{PartitionApi, ProduceError};
+use duramen_model::Offset;
+use duramen_services::host::{ServiceHandle, ServiceUnavailable};
 use futures_util::future::join_all;
 use std::time::Duration;
 use tokio::task::JoinHandle;

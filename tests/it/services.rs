@@ -3,16 +3,16 @@
 
 use crate::frontends::memory::MemoryPartition;
 use bytes::Bytes;
-use duramen::api::partition::{Partition, PartitionApi, ProduceError};
-use duramen::model::{Record, SystemClock, Term, Timestamp};
-use duramen::ops::settings::ByteSize;
-use duramen::services::host::{self, ServiceHandle, ServiceUnavailable};
-use duramen::services::memory::ServiceMemory;
-use duramen::services::state_machine::{
+use duramen::testing::{Cluster, TestNode, block_on, until_async, until_ok};
+use duramen_api::partition::{Partition, PartitionApi, ProduceError};
+use duramen_model::{Record, SystemClock, Term, Timestamp};
+use duramen_ops::settings::ByteSize;
+use duramen_services::host::{self, ServiceHandle, ServiceUnavailable};
+use duramen_services::memory::ServiceMemory;
+use duramen_services::state_machine::{
     KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, ServiceStateMachine,
     StateChangesAndResponses,
 };
-use duramen::testing::{Cluster, TestNode, block_on, until_async, until_ok};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

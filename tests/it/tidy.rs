@@ -31,14 +31,6 @@ const FOLDERS: &[&str] = &[
     "testing",
 ];
 
-/// Released paths that re-export a module of a later folder, each with its target. Code in `src/` must not use them.
-const RELEASED_PATHS: &[([&str; 2], [&str; 2])] = &[
-    (["partition", "groups"], ["actors", "groups"]),
-    (["partition", "handle"], ["actors", "handle"]),
-    (["actors", "explain"], ["diagnosis", "explain"]),
-    (["actors", "observer"], ["diagnosis", "observer"]),
-];
-
 /// Code that must not use certain modules or crates. `ARCHITECTURE.md` gives the reasons.
 struct Border {
     /// Folders and files, from the top of the repository.
@@ -205,8 +197,8 @@ fn read_paths<'a>(code: &'a str, mut path: Vec<&'a str>, found: &mut Vec<Vec<&'a
     rest
 }
 
-/// Returns the paths into its own package that a file of `src/` names, each with the line on which it begins.
-fn local_paths(source: &Source) -> Vec<(&str, Vec<&str>)> {
+/// Returns the paths into its own package that a file of `src/` names.
+fn local_paths(source: &Source) -> Vec<Vec<&str>> {
     let file = source.path.to_str().unwrap().trim_end_matches(".rs").trim_end_matches("/mod");
     let mut module: Vec<_> = file.split('/').skip(1).collect();
     // An inline module ends at the first closing brace that has its indentation.
@@ -239,7 +231,7 @@ fn local_paths(source: &Source) -> Vec<(&str, Vec<&str>)> {
                 }
             }
         }
-        paths.extend(found.into_iter().map(|path| (line, path)));
+        paths.extend(found);
         remaining = next;
     }
     paths
@@ -251,17 +243,10 @@ fn imports_out_of_order(source: &Source) -> Vec<String> {
     let folder = source.path.iter().nth(1).unwrap().to_str().unwrap();
     let position = FOLDERS.iter().position(|listed| *listed == folder);
     let allowed = &FOLDERS[..=position.unwrap_or_else(|| panic!("add {folder} to FOLDERS"))];
-    let is_folder_root = source.path == Path::new("src").join(folder).join("mod.rs");
     let mut wrong = Vec::new();
-    for (line, path) in local_paths(source) {
+    for path in local_paths(source) {
         let is_ordered = path.first().is_some_and(|first| allowed.contains(first));
-        let uses_released = RELEASED_PATHS.iter().any(|(released, _)| path.starts_with(released));
-        let defines_released = is_folder_root
-            && line.starts_with("pub use ")
-            && RELEASED_PATHS
-                .iter()
-                .any(|(released, target)| released[0] == folder && path == *target);
-        if uses_released || !(is_ordered || defines_released) {
+        if !is_ordered {
             wrong.push(format!("{}: crate::{}", source.path.display(), path.join("::")));
         }
     }
@@ -293,9 +278,8 @@ fn an_import_of_a_later_folder_is_found_in_any_spelling() {
         ("raft/a", "use crate::model::Offset;", 1),
         ("raft/a", "/// See [`crate::node`].\npub(crate) use crate::log::Log;", 0),
         ("cli/a", "use duramen::{node, testing};", 1),
-        ("partition/mod", "pub use crate::actors::{handle, log};", 1),
+        ("partition/mod", "pub use crate::actors::{handle, log};", 2),
         ("partition/a", "pub use crate::actors::handle;", 1),
-        ("partition/a", "use super::handle::PartitionHandle;", 1),
     ] {
         let source = Source { path: format!("src/{file}.rs").into(), text: format!("{code}\n") };
         assert_eq!(imports_out_of_order(&source).len(), count, "{file}: {code}");

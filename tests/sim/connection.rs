@@ -2,7 +2,7 @@
 
 use crate::cluster::{ANSWER_MAX, rpc_address};
 use bytes::Bytes;
-use duramen::wire::client::ClientOptions;
+use duramen_client::ClientOptions;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,8 +30,12 @@ pub async fn open(address: SocketAddr, options: &ClientOptions) -> io::Result<Bo
 /// Connects to a node's gRPC port with the certificate of these options.
 pub async fn grpc(node: usize, options: &ClientOptions) -> Result<Channel, String> {
     let address = rpc_address(node);
-    let dial =
-        duramen::wire::dial::to_node(&address, options.tls.as_ref(), ANSWER_MAX, SILENCE_MAX);
+    let dial = duramen_client::wire::dial::to_node(
+        &address,
+        options.tls.as_ref(),
+        ANSWER_MAX,
+        SILENCE_MAX,
+    );
     dial.await.map_err(|error| format!("n{node}: {error}"))
 }
 

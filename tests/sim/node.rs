@@ -2,10 +2,10 @@
 
 use crate::story::{self, LogFilter};
 use duramen::node::Node;
-use duramen::ops::settings::{KafkaAddr, Settings};
-use duramen::supervision::{self, ActorPath, TreeStatus};
 use duramen::testing::Chance;
+use duramen_ops::settings::{KafkaAddr, Settings};
 use duramen_sim::Machine;
+use duramen_supervision::{ActorPath, TreeStatus};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -80,7 +80,7 @@ pub struct State {
     pub must_stop: bool,
     pub has_stopped: bool,
     /// For an actor with this text in its path, which the seed chooses.
-    pub fault: Option<(supervision::Fault, &'static str, u64)>,
+    pub fault: Option<(duramen_supervision::Fault, &'static str, u64)>,
     /// A fault is being injected. If it hangs the control thread, this stays set until that thread continues.
     pub is_injecting: bool,
     /// The path of an actor that is to be out of service.
@@ -154,7 +154,7 @@ impl Process {
 }
 
 fn actor_paths(status: TreeStatus) -> Vec<ActorPath> {
-    let own = (status.kind == supervision::Kind::Actor).then_some(status.path);
+    let own = (status.kind == duramen_supervision::Kind::Actor).then_some(status.path);
     own.into_iter().chain(status.children.into_iter().flat_map(actor_paths)).collect()
 }
 
@@ -171,7 +171,7 @@ async fn set_quarantined(node: &Node, actor: &str, is_quarantined: bool) {
 async fn inject(
     node: &Node,
     number: usize,
-    (fault, text): (supervision::Fault, &str),
+    (fault, text): (duramen_supervision::Fault, &str),
     chance: &mut Chance,
 ) {
     let mut paths = actor_paths(node.tree().status());

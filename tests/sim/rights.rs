@@ -4,10 +4,10 @@
 //! rotates the nodes' CA. The files are on no machine's disk, so no fault hits them.
 
 use crate::clocks::{DAY_MS, ERROR_DAYS_MAX};
-use duramen::guards::tls::{Authority, CertificateOwner, ClientTls, Issued, TlsFiles};
-use duramen::model::{Clock, SystemClock, Timestamp};
-use duramen::ops::settings::{Settings, Value};
-use duramen::wire::client::ClientOptions;
+use duramen_client::ClientOptions;
+use duramen_guards::tls::{Authority, CertificateOwner, ClientTls, Issued, TlsFiles};
+use duramen_model::{Clock, SystemClock, Timestamp};
+use duramen_ops::settings::{Settings, Value};
 use duramen_sim::Machine;
 use std::cell::RefCell;
 use std::os::unix::fs::PermissionsExt;

@@ -4,8 +4,8 @@ use crate::cluster::{Cluster, connect, machine_of};
 use crate::regressions::{TOPIC, append, batch};
 use crate::rights::client_options;
 use crate::story;
-use duramen::wire::client::{Admin, Target};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Admin, Target};
 use std::time::Duration;
 use tokio::time::sleep;
 

@@ -6,10 +6,10 @@ use crate::plan::{chance_for, pick};
 use crate::regressions::batch;
 use crate::rights::client_options;
 use crate::{read, story};
-use duramen::model::Timestamp;
-use duramen::ops::settings::{ByteSize, Settings};
 use duramen::testing::Chance;
-use duramen::wire::client::{FetchOptions, Position, Target};
+use duramen_client::{FetchOptions, Position, Target};
+use duramen_model::Timestamp;
+use duramen_ops::settings::{ByteSize, Settings};
 use std::time::Duration;
 
 /// The name by which `--without` gives all nodes the same settings.

@@ -15,12 +15,6 @@ use std::fmt;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-// Aliases that keep the type names of earlier releases working.
-#[doc(hidden)]
-pub use MemberState as Standing;
-#[doc(hidden)]
-pub use NodeLocation as Whereabouts;
-
 /// This node's identity in its cluster. Never changes while the process runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LocalIdentity {
@@ -91,7 +85,6 @@ impl Addresses {
     }
 
     /// Records a member's report that a recovery has given this node up.
-    #[doc(hidden)]
     pub fn mark_given_up(&self) {
         self.control.mark_given_up();
     }
@@ -152,7 +145,6 @@ impl Addresses {
         self.members().remove(&node)
     }
 
-    #[doc(hidden)]
     pub fn presence(&self) -> &PresenceBoard {
         &self.presence
     }

@@ -66,7 +66,6 @@ impl ClusterObserver<'_> {
 
     /// Returns whether clients may be sent to a node. A connection outweighs gossip, because Raft keeps a connected node
     /// as a leader even while gossip is split, as during a change of its key.
-    #[doc(hidden)]
     pub fn is_available_to_clients(&self, node: NodeId) -> bool {
         self.is_connected(node) || self.reachability(node) == Reachability::Reachable
     }

@@ -124,7 +124,6 @@ impl NodeHealthTable {
     }
 
     /// Returns the peers whose latest status says that they serve clients, even if they are now unreachable.
-    #[doc(hidden)]
     pub fn serving_peers(&self) -> Vec<NodeId> {
         let statuses = self.statuses.read();
         statuses.iter().filter(|(_, status)| status.serves_clients).map(|(id, _)| *id).collect()
@@ -137,7 +136,6 @@ impl NodeHealthTable {
     }
 
     /// Subscribes to changes of the learners that any node reports as caught up.
-    #[doc(hidden)]
     pub fn watch_caught_up_learners(&self) -> watch::Receiver<()> {
         self.learner_changes.subscribe()
     }

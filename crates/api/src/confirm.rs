@@ -10,9 +10,6 @@ use duramen_model::{Offset, Term};
 use std::pin::pin;
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use crate::deprecated::confirm::*;
-
 /// How often a leader checks whether it has stepped down, while it waits for a majority to confirm its leadership.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 

@@ -13,10 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-// An alias that keeps the type name of earlier releases working.
-#[doc(hidden)]
-pub use NodeJoinRequest as JoinAsked;
-
 /// A pending response from the controller.
 pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, ControlError>> + Send>>;
 
@@ -73,7 +69,6 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
 
     /// Returns whether the cluster exists, and this node has caught up with its catalogue once since it started. That
     /// stays true on an isolated node, so it is no substitute for a `ConfirmedCatalogue`.
-    #[doc(hidden)]
     fn has_loaded(&self) -> bool {
         self.is_current() && self.catalogue().is_founded()
     }
@@ -134,7 +129,6 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
     }
 
     /// Changes an option of the cluster, like [`ControlApi::change_quota`].
-    #[doc(hidden)]
     fn change_option(&self, _by: Option<OnBehalf>, _change: OptionChange) -> Answering<Outcome> {
         let message = "this node belongs to no cluster, and stores no options of one".into();
         Box::pin(std::future::ready(Err(ControlError::Invalid { message })))
@@ -153,11 +147,9 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
     fn told_of_removal(&self) {}
 
     /// Records a member's report that a recovery has given this node up.
-    #[doc(hidden)]
     fn mark_given_up(&self) {}
 
     /// Returns whether a recovery has given this node up. [`ControlApi::watch`] notifies its receivers of that.
-    #[doc(hidden)]
     fn is_given_up(&self) -> bool {
         false
     }

@@ -6,9 +6,6 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use crate::deprecated::directory::*;
-
 /// The internal topic that stores the registrations. To register a service, a client needs permission to produce to it.
 pub const DIRECTORY_TOPIC: &str = "_services";
 /// The maximum number of addresses that can be registered at once.

@@ -10,10 +10,6 @@ use std::pin::Pin;
 /// The maximum number of records that one request reads to get their timestamps.
 pub const TIMES_MAX: usize = 100;
 
-// An alias that keeps the type name of earlier releases working.
-#[doc(hidden)]
-pub use EndOffsetsFuture as Ending;
-
 /// A future for the end offsets of partitions, in request order.
 pub type EndOffsetsFuture = Pin<Box<dyn Future<Output = Vec<Option<Offset>>> + Send>>;
 
@@ -95,7 +91,6 @@ pub trait EndOffsetsApi: Send + Sync + fmt::Debug {
     }
 
     /// Returns the offsets that a partition's recoveries have skipped, oldest first.
-    #[doc(hidden)]
     fn recovery_gaps(&self, _partition: &TopicPartition) -> Vec<Range<Offset>> {
         Vec::new()
     }

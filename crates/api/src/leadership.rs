@@ -14,12 +14,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 
-// Aliases that keep the type names of earlier releases working.
-#[doc(hidden)]
-pub use ElectionPermit as Standing;
-#[doc(hidden)]
-pub use KnownLeader as Known;
-
 /// The maximum number of this node's replicas that may stand for election at once. A thousand concurrent elections
 /// would slow each other down until all of them time out and restart.
 const CONCURRENT_ELECTIONS_MAX: usize = 32;
@@ -114,31 +108,26 @@ impl Leadership {
     }
 
     /// Returns the health that each node has reported, which determines the nodes that should lead.
-    #[doc(hidden)]
     pub fn conditions(&self) -> &NodeHealthTable {
         &self.conditions
     }
 
     /// Returns the pacer for the copies that bring replicas up to date.
-    #[doc(hidden)]
     pub fn copies(&self) -> &CopyPacer {
         &self.copies
     }
 
     /// Returns the time of day on which the cluster agrees.
-    #[doc(hidden)]
     pub fn cluster_time(&self) -> &Arc<ClusterTime> {
         &self.cluster_time
     }
 
     /// Returns the requests of this node's leaders to confirm their target replicas.
-    #[doc(hidden)]
     pub fn target_confirmations(&self) -> &TargetConfirmations {
         &self.target_confirmations
     }
 
     /// Returns the lookup that maps node ids to node names.
-    #[doc(hidden)]
     pub fn names(&self) -> &NodeNameLookup {
         &self.names
     }
@@ -184,13 +173,11 @@ impl Leadership {
     }
 
     /// Records that a leader has resigned, because its entries do not reach the other nodes.
-    #[doc(hidden)]
     pub fn note_undelivered_entries(&self) {
         self.has_undelivered_entries.store(true, Ordering::Relaxed);
     }
 
     /// Returns whether [`Leadership::note_undelivered_entries`] was called since the last call of this method.
-    #[doc(hidden)]
     pub fn take_undelivered_entries(&self) -> bool {
         self.has_undelivered_entries.swap(false, Ordering::Relaxed)
     }
@@ -224,7 +211,6 @@ impl Leadership {
     }
 
     /// Like [`Leadership::leads_here`], but also records, in the same step, whether a crash could still undo `members`.
-    #[doc(hidden)]
     pub fn publish_local_leader(
         &self,
         group: GroupId,
@@ -269,7 +255,6 @@ impl Leadership {
     }
 
     /// Records another node's report that it does not lead the Raft group.
-    #[doc(hidden)]
     pub fn learn_withdrawal(&self, group: GroupId, node: NodeId) {
         self.clear_leader_if(group, |leader| leader.node() == node);
     }
@@ -316,7 +301,6 @@ impl Leadership {
 
     /// Returns the latest term in which a Raft group is known to have had a leader, or 0. Unlike the term of an
     /// election, which may never become durable, it cannot exceed the term of the next leader.
-    #[doc(hidden)]
     pub fn last_led_term(&self, group: GroupId) -> Term {
         self.led_terms.lock().get(&group).copied().unwrap_or_default()
     }
@@ -329,7 +313,6 @@ impl Leadership {
     }
 
     /// Records that the membership which the local leader published last would now survive a crash.
-    #[doc(hidden)]
     pub fn note_members_saved(&self, group: GroupId) {
         if self.unsaved_members.lock().remove(&group) {
             self.changes.send_modify(|count| *count += 1);
@@ -337,7 +320,6 @@ impl Leadership {
     }
 
     /// Like [`Leadership::led_here`], but omits the groups whose membership a crash could still undo.
-    #[doc(hidden)]
     pub fn led_here_with_saved_members(&self) -> Vec<(GroupId, KnownLeader)> {
         let known = self.lock_leaders();
         let unsaved = self.unsaved_members.lock();

@@ -14,17 +14,6 @@ use std::future::Future;
 use std::pin::Pin;
 use std::time::Duration;
 
-// Aliases that keep the type names of earlier releases working.
-#[doc(hidden)]
-pub use CurrentMessage as InHand;
-#[doc(hidden)]
-pub use PartKind as PlaceKind;
-#[doc(hidden)]
-pub use PartReport as PlaceReport;
-
-#[doc(hidden)]
-pub use crate::deprecated::observe::*;
-
 /// The interface through which front ends inspect and control a node's internals. Callable from any thread.
 pub trait ObserveApi: fmt::Debug + Send + Sync + 'static {
     /// Reports on the components that match `pattern`, or on all components. Parents come before their children.

@@ -11,7 +11,6 @@ pub use super::partition_object::Partition;
 use super::producers::{Marker, OpenTransaction, ProducerState, unsupported};
 use super::readers::Reader;
 pub use super::reads::{Isolation, Page, until_stable};
-#[doc(hidden)]
 pub use super::reads::{WIDE_GAP_OFFSETS, gap_start};
 pub use super::record_faults::{FaultKind, RECORD_FAULTS_MAX, RecordFault};
 use super::tiering::TieringStatus;
@@ -44,7 +43,6 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     /// # Errors
     /// Returns the same errors as `propose_records`. In any other term, or if the log ends at another offset, the
     /// result is [`ProduceError::NotLeader`].
-    #[doc(hidden)]
     fn propose_in_term(
         &self,
         records: Vec<Record>,
@@ -98,7 +96,6 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     ///
     /// # Errors
     /// Fails in the same cases as `propose_records`.
-    #[doc(hidden)]
     fn propose_append(&self, request: AppendRequest) -> Result<PendingAck, AppendError> {
         let proposed = match request {
             AppendRequest::Records(records) => self.propose_records(records),
@@ -161,7 +158,6 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     }
 
     /// Returns whether compaction or transactions may have left offsets without a visible record.
-    #[doc(hidden)]
     fn may_have_holes(&self) -> bool {
         false
     }
@@ -252,7 +248,6 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
 
     /// Returns the newest committed record of each key, which may be a tombstone. The read sees every write
     /// acknowledged before this call, unless the topic is [`FreshOrStaleTopicMetadata::Stale`].
-    #[doc(hidden)]
     fn read_keys(
         &self,
         _keys: &[Bytes],
@@ -263,7 +258,6 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     }
 
     /// Appends one keyed record, provided that the write's precondition holds.
-    #[doc(hidden)]
     fn write_key(
         &self,
         _write: KeyWriteRequest,
@@ -334,7 +328,6 @@ pub struct Ack {
 pub type AckOrFaults = Result<Ack, (ProduceError, Vec<RecordFault>)>;
 
 /// Like [`AckOrFaults`], but with the node's internal error type.
-#[doc(hidden)]
 pub type AppendOutcome = Result<Ack, (AppendError, Vec<RecordFault>)>;
 
 /// The sending half of a [`PendingAck`]. If it is dropped unused, the caller gets "outcome unknown".
@@ -353,7 +346,6 @@ impl AckSender {
     }
 
     /// Like [`AckSender::reject`], but takes the node's internal error type.
-    #[doc(hidden)]
     pub fn fail(self, error: AppendError, faults: Vec<RecordFault>) {
         let _ = self.0.send(Err((error, faults)));
     }
@@ -372,7 +364,6 @@ impl PendingAck {
     }
 
     /// Makes the outcome unknown as soon as the thread that owes it hangs.
-    #[doc(hidden)]
     #[must_use]
     pub fn watching(self, thread: HangWatch) -> Self {
         Self(self.0, thread)
@@ -384,13 +375,11 @@ impl PendingAck {
     }
 
     /// Waits for the acknowledgement like the `Future` implementation, but returns the node's internal error type.
-    #[doc(hidden)]
     pub async fn outcome(mut self) -> Result<Ack, AppendError> {
         std::future::poll_fn(|cx| self.poll_outcome(cx)).await.map_err(|(error, _)| error)
     }
 
     /// Like [`PendingAck::poll_with_faults`], but returns the node's internal error type.
-    #[doc(hidden)]
     pub fn poll_outcome(&mut self, cx: &mut Context<'_>) -> Poll<AppendOutcome> {
         self.1.poll_receive(&mut self.0, cx).map(|received| {
             received.unwrap_or_else(|| {

@@ -9,9 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-#[doc(hidden)]
-pub use crate::deprecated::presence::*;
-
 /// The liveness of a node according to gossip.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Seen {
@@ -97,7 +94,6 @@ pub trait Connections: Send + Sync + fmt::Debug {
     fn misses(&self, node: NodeId) -> bool;
 
     /// Subscribes to established and lost connections. The default returns a closed channel.
-    #[doc(hidden)]
     fn watch(&self) -> watch::Receiver<()> {
         watch::channel(()).1
     }
@@ -172,7 +168,6 @@ impl PresenceBoard {
     }
 
     /// Replaces the host name in a live node's `rpc_addr` with the IP address from which that node gossips.
-    #[doc(hidden)]
     pub fn resolve(&self, rpc_addr: &str) -> Option<SocketAddr> {
         if rpc_addr.parse::<SocketAddr>().is_ok() {
             return None;
@@ -189,7 +184,6 @@ impl PresenceBoard {
     }
 
     /// Returns the gRPC address that a member announces, if that member is alive.
-    #[doc(hidden)]
     pub fn announced_address(&self, node: NodeId) -> Option<String> {
         let presence = self.0.borrow();
         let present = presence.values().find(|present| present.node == Some(node))?;

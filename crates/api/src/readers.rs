@@ -71,13 +71,11 @@ impl Readers {
     }
 
     /// Sets the flag that [`Reader::is_left_behind`] reports to all readers, and returns the flag's previous value.
-    #[doc(hidden)]
     pub fn set_left_behind(&self, is_left_behind: bool) -> bool {
         self.is_left_behind.swap(is_left_behind, Ordering::AcqRel)
     }
 
     /// Returns the flag that [`Reader::is_left_behind`] reports.
-    #[doc(hidden)]
     pub fn is_left_behind(&self) -> bool {
         self.is_left_behind.load(Ordering::Acquire)
     }
@@ -138,7 +136,6 @@ impl Reader {
 
     /// Returns whether this replica is missing new records because its node's disk has stalled. The other replicas
     /// still receive those records.
-    #[doc(hidden)]
     pub fn is_left_behind(&self) -> bool {
         self.readers.is_left_behind()
     }

@@ -2,9 +2,6 @@
 
 use futures_util::future::BoxFuture;
 
-#[doc(hidden)]
-pub use crate::deprecated::readiness::*;
-
 /// The identity of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeInfo {
@@ -66,7 +63,6 @@ pub trait ReadinessReporter: Send + Sync + 'static {
 
     /// Checks whether the node's replicas have caught up since it started. The error gives the reason if not. Unlike the
     /// other methods, this one calls actors, but it resolves within a second.
-    #[doc(hidden)]
     fn check_caught_up(&self) -> BoxFuture<'_, Result<(), String>> {
         Box::pin(async { Ok(()) })
     }

@@ -6,13 +6,6 @@ use duramen_model::{CommitNotice, GroupId, NodeHeartbeat, NodeId, PeerMessage, R
 use std::collections::BTreeMap;
 use std::fmt;
 
-// An alias that keeps the type name of earlier releases working.
-#[doc(hidden)]
-pub use ReplicaControl as GroupActs;
-
-#[doc(hidden)]
-pub use crate::deprecated::replicas::*;
-
 /// Receives messages from other nodes.
 pub trait PeerMessageInbox: Send + Sync + fmt::Debug {
     /// Delivers a message to the replica that it is addressed to. Never waits.
@@ -29,7 +22,6 @@ pub trait PeerMessageInbox: Send + Sync + fmt::Debug {
     }
 
     /// Records a node's heartbeat.
-    #[doc(hidden)]
     fn deliver_heartbeat(&self, _from: NodeId, _heartbeat: NodeHeartbeat) {}
 }
 
@@ -55,7 +47,6 @@ pub trait ReplicaControl: Send + Sync + fmt::Debug {
     fn desire(&self, group: GroupId, replicas: Vec<ReplicaId>) -> Result<(), String>;
 
     /// Like [`ReplicaControl::desire`], but names the replicas that stay learners.
-    #[doc(hidden)]
     fn desire_with_learners(
         &self,
         group: GroupId,

@@ -36,7 +36,6 @@ impl TargetConfirmations {
     }
 
     /// Makes a request, and resolves once it is confirmed.
-    #[doc(hidden)]
     pub async fn until_current(&self) {
         let request = self.request();
         until_notified(&self.new_confirmation, || self.is_confirmed(request)).await;

@@ -13,9 +13,6 @@ use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use crate::deprecated::topics::*;
-
 /// The maximum number of items, such as known topics, that an error message lists.
 const NAMED_MAX: usize = 5;
 
@@ -71,7 +68,6 @@ pub trait TopicsApi: Send + Sync + 'static {
 
     /// Resolves once `condition` holds. It is checked whenever the catalogue, a leader, a node's reachability or the
     /// set of local replicas changes. The default checks it only once. The caller must apply a timeout.
-    #[doc(hidden)]
     fn wait_until<'a>(&'a self, condition: WaitCondition<'a>) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             if !condition() {
@@ -82,7 +78,6 @@ pub trait TopicsApi: Send + Sync + 'static {
 
     /// Like `wait_until`, but also checks `condition` when the partition's local replica changes its state or role, or
     /// applies a deletion of records.
-    #[doc(hidden)]
     fn wait_for_partition<'a>(
         &'a self,
         _topic: &'a str,
@@ -110,7 +105,6 @@ pub trait TopicsApi: Send + Sync + 'static {
     fn address_of(&self, node: NodeId) -> String;
 
     /// Returns a node's human-readable name, including its address.
-    #[doc(hidden)]
     fn name_of(&self, node: NodeId) -> String {
         let known = self.nodes().into_iter().find(|known| known.id == node);
         node.named_at(known.as_ref().map_or("", |known| &known.name), &self.address_of(node))
@@ -128,7 +122,6 @@ pub trait TopicsApi: Send + Sync + 'static {
     fn awaits_first_leader(&self, topic: &str, partition: u32) -> bool;
 
     /// Returns whether this node is creating a new cluster, whose catalogue does not list it yet.
-    #[doc(hidden)]
     fn is_bootstrapping(&self) -> bool {
         false
     }
@@ -153,11 +146,9 @@ pub trait TopicsApi: Send + Sync + 'static {
     fn unreachable_for(&self, node: NodeId) -> Option<Duration>;
 
     /// Returns the health of a node's disk, ports and replicas, as that node last reported it.
-    #[doc(hidden)]
     fn condition_of(&self, node: NodeId) -> Arc<NodeSelfReportedHealth>;
 
     /// Returns what each node and replica can do.
-    #[doc(hidden)]
     fn cluster_snapshot(&self) -> ClusterSnapshot {
         let views = self.nodes().into_iter().filter(|node| node.is_there).map(|node| {
             let condition = self.condition_of(node.id);
@@ -174,13 +165,11 @@ pub trait TopicsApi: Send + Sync + 'static {
     }
 
     /// Returns the latest term in which this node knows a partition to have had a leader, or 0.
-    #[doc(hidden)]
     fn last_led_term(&self, _topic: &str, _partition: u32) -> Term {
         Term(0)
     }
 
     /// Returns how long a partition without a reachable leader has had none, as far as this node knows.
-    #[doc(hidden)]
     fn leaderless_for(&self, _topic: &str, _partition: u32) -> Duration {
         Duration::ZERO
     }
@@ -191,7 +180,6 @@ pub trait TopicsApi: Send + Sync + 'static {
     }
 
     /// Returns the topic properties that are needed to read or write by key.
-    #[doc(hidden)]
     fn keyed_topic(&self, name: &str) -> Option<KeyValueTopicMetadata>;
 
     /// Returns whether this node's cluster metadata includes every change that was committed before the node started.
@@ -206,7 +194,6 @@ pub trait TopicsApi: Send + Sync + 'static {
     fn confirm_catalogue(&self) -> super::control::Answering<()>;
 
     /// Returns the offset below which clients have deleted a partition's records, according to this node's catalogue.
-    #[doc(hidden)]
     fn deleted_before(&self, _topic: &str, _partition: u32) -> Offset {
         Offset(0)
     }

@@ -9,15 +9,11 @@ use std::fmt;
 use std::pin::Pin;
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use crate::deprecated::transactions::*;
-
 /// The maximum length of a transactional id, in bytes.
 pub const ID_BYTES_MAX: usize = 1024;
 /// The maximum number of transactional ids in one partition of the internal topic.
 pub const IDS_MAX: usize = 200_000;
 /// The maximum number of transactional ids in one gRPC response. A longer list from another node may be truncated.
-#[doc(hidden)]
 pub const LISTED_MAX: usize = 10_000;
 /// The maximum number of partitions in one transaction.
 pub const PARTITIONS_MAX: usize = 10_000;
@@ -251,7 +247,6 @@ pub struct TransactionDescription {
 }
 
 /// A transaction that has pending offsets in a consumer group.
-#[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PendingOffsetsOwner {
     pub group: String,

@@ -40,7 +40,6 @@ impl Client {
     }
 
     /// Like [`Client::is_ready`], for a named service.
-    #[doc(hidden)]
     pub async fn is_serving(&self, service: &str) -> Result<bool, ClientError> {
         let mut grpc = HealthClient::new(self.channel.clone());
         let checked =

@@ -23,7 +23,6 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if the node refused the request, or cannot be reached.
-    #[doc(hidden)]
     pub async fn hold(&mut self) -> Result<RetentionHoldStream, ClientError> {
         let (requests, sent) = mpsc::channel(1);
         let result = self.grpc.hold(self.client.request(ReceiverStream::new(sent))).await;
@@ -37,7 +36,6 @@ impl Admin {
     ///
     /// # Errors
     /// Fails if the node refused the request, or cannot be reached.
-    #[doc(hidden)]
     pub async fn read_cut(&mut self, request: pb::ReadCutRequest) -> Result<Chunks, ClientError> {
         let from = Offset(request.from);
         let result = self.grpc.read_cut(self.client.request(request)).await;

@@ -34,7 +34,6 @@ impl Bearer {
 
     /// Like [`Bearer::new`], for a token that was read from `file`. Later calls send the file's current token, unless it
     /// is a pipe, which can be read only once.
-    #[doc(hidden)]
     pub fn renewed_from(token: &str, file: PathBuf) -> Option<Self> {
         let token_file = file.is_file().then(|| Arc::new(TokenFile::new(file, token)));
         Some(Self { token_file, ..Self::new(token)? })

@@ -97,7 +97,6 @@ impl LeaderHint {
 impl Refusal {
     /// Returns whether the node refused the request for this reason. This works both for nodes that send a reason code,
     /// and for older nodes, which state the reason only in the error message.
-    #[doc(hidden)]
     pub fn has_reason(&self, reason: DetailedReason) -> bool {
         released_texts::indicates(&self.message, reason)
     }
@@ -117,14 +116,12 @@ impl Refusal {
     }
 
     /// Whether the node itself does not know if the request took effect.
-    #[doc(hidden)]
     pub fn is_outcome_unknown(&self) -> bool {
         !self.definite && matches!(self.code, Code::Unknown | Code::DeadlineExceeded)
     }
 
     /// Returns whether the node may have started to process the request. The error message then says "failed" instead
     /// of "refused".
-    #[doc(hidden)]
     pub fn may_be_interrupted(&self) -> bool {
         !self.definite && self.code == Code::Unavailable
     }
@@ -235,13 +232,11 @@ impl ClientError {
     }
 
     /// Returns whether the node responded, but currently cannot get the records from its object store.
-    #[doc(hidden)]
     pub fn waits_for_store(&self) -> bool {
         self.has_reason(DetailedReason::InObjectStore)
     }
 
     /// Whether a node refused the request for this reason.
-    #[doc(hidden)]
     pub fn has_reason(&self, reason: DetailedReason) -> bool {
         matches!(self, Self::Refused(refusal) if refusal.has_reason(reason))
     }

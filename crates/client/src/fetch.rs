@@ -41,7 +41,6 @@ pub struct FetchOptions {
 }
 
 /// A filter for the records that a node sends. The default selects all committed records.
-#[doc(hidden)]
 #[derive(Debug, Clone, Default)]
 pub struct FetchFilter {
     /// Whether to include transaction markers and the records of open and aborted transactions.

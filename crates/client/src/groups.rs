@@ -77,7 +77,6 @@ impl Groups {
     }
 
     /// Like [`Groups::commit`], but with all fields of the request and the response.
-    #[doc(hidden)]
     pub async fn commit_positions(
         &mut self,
         request: pb::CommitPositionsRequest,

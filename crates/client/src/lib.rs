@@ -31,7 +31,6 @@ pub mod wire;
 mod tests;
 
 pub use admin::Admin;
-#[doc(hidden)]
 pub use backup::RetentionHoldStream;
 pub use bearer::Bearer;
 pub use cluster::{
@@ -40,19 +39,16 @@ pub use cluster::{
     ProducerOptions, Receipt, TopicKeys, Worker, Written,
 };
 pub use duramen_guards as guards;
-pub use duramen_model::{self as model, batch, partition_of_key};
+pub use duramen_model::{batch, partition_of_key};
 pub use error::{ClientError, LeaderHint, Refusal};
-#[doc(hidden)]
 pub use fetch::FetchFilter;
 pub use fetch::{Chunk, Chunks, Consistency, FetchOptions, Position};
 pub use groups::Groups;
 pub use keys::{KEYS_MAX, Keys};
 pub use observe::{Observer, Tapped};
-#[doc(hidden)]
 pub use placement::PlacementServiceClient;
 pub use produce::{Ack, Acks, Answer, ProducerSink};
 pub use queue::{DequeueStream, Queue};
-#[doc(hidden)]
 pub use restores::RestoreServiceClient;
 pub use transactions::Transactions;
 
@@ -73,13 +69,12 @@ use wire::pb::duramen::v1::{
 };
 pub use wire::tls_rejection::TlsRejection;
 
-// Aliases for the names that earlier releases used.
-#[doc(hidden)]
-pub use BreakerListener as WayTold;
-#[doc(hidden)]
-pub use Partitioning as Place;
-#[doc(hidden)]
-pub use TlsRejection as TurnedAway;
+/// Records, offsets and time, as the client's methods take and return them.
+pub mod model {
+    pub use duramen_model::{
+        Clock, Durability, Header, ManualClock, Offset, Payload, Record, SystemClock, Timestamp,
+    };
+}
 
 /// The HTTP/2 flow-control window of a stream, in bytes.
 const STREAM_WINDOW: u32 = 4 << 20;
@@ -147,7 +142,6 @@ pub struct Client {
 }
 
 /// Configures flow-control windows that are large enough to receive large messages.
-#[doc(hidden)]
 pub fn with_large_windows(endpoint: Endpoint) -> Endpoint {
     endpoint
         .initial_stream_window_size(STREAM_WINDOW)
@@ -206,7 +200,6 @@ impl Client {
 
     /// Makes the connected node relay further requests to the cluster member with this id. Only a few methods are
     /// relayed, and nodes of earlier releases serve the request themselves instead.
-    #[doc(hidden)]
     #[must_use]
     pub fn through(mut self, member: u32) -> Self {
         self.relay_to = Some(member);

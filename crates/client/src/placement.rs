@@ -15,7 +15,6 @@ pub struct PlacementServiceClient {
 
 impl Admin {
     /// Returns a client for moves and maintenance that shares this connection.
-    #[doc(hidden)]
     pub fn placement(&self) -> PlacementServiceClient {
         let grpc = PlacementClient::new(self.client.channel.clone())
             .max_decoding_message_size(self.client.message_bytes_max);

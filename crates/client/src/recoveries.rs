@@ -7,7 +7,6 @@ use pb::recoveries_client::RecoveriesClient;
 
 impl Client {
     /// Plans or begins a recovery in place.
-    #[doc(hidden)]
     pub async fn recover(
         &self,
         request: pb::RecoverRequest,
@@ -16,7 +15,6 @@ impl Client {
     }
 
     /// Returns the progress or the result of a recovery.
-    #[doc(hidden)]
     pub async fn describe_recovery(
         &self,
         request: pb::DescribeRecoveryRequest,
@@ -25,7 +23,6 @@ impl Client {
     }
 
     /// Lets the nodes delete the replicas that recoveries have set aside.
-    #[doc(hidden)]
     pub async fn release_retained(&self) -> Result<pb::ReleaseRetainedResponse, ClientError> {
         let request = self.request(pb::ReleaseRetainedRequest {});
         self.unwrap_response(self.recoveries().release_retained(request).await)

@@ -15,7 +15,6 @@ pub struct RestoreServiceClient {
 
 impl Client {
     /// Returns a client for restoring topics from a backup. The new client shares this connection.
-    #[doc(hidden)]
     pub fn restores(&self) -> RestoreServiceClient {
         RestoreServiceClient {
             client: self.clone(),

@@ -20,7 +20,6 @@ mod sliding_window;
 pub mod tls;
 mod token_bucket;
 
-#[doc(hidden)] // internal
 pub use backoff::Backoff;
 pub use breaker::{
     Admission, Breaker, BreakerOpen, BreakerOptions, BreakerState, CircuitBreaker, Permit,
@@ -35,7 +34,3 @@ pub use open_files::{FileClaim, OpenFiles, OpeningLog, Usage};
 pub use retry::{Outcome, RetryPolicy, retry};
 pub use sliding_window::SlidingWindow;
 pub use token_bucket::{TokenBucket, TokenBucketOptions};
-
-// An alias for the name that earlier releases used.
-#[doc(hidden)]
-pub use Transition as Turn;

@@ -54,10 +54,6 @@ pub struct OpenFiles {
     opening: AtomicUsize,
 }
 
-// This type is `RefUnwindSafe` in released versions, so it must remain so. The impl is correct because a panic does not
-// poison the locks.
-impl std::panic::RefUnwindSafe for OpenFiles {}
-
 /// A guard for a log that is being opened. Until the guard is dropped, the log's files count as open, even before they
 /// are opened.
 #[derive(Debug)]

@@ -32,7 +32,6 @@ pub fn observe(observer: fn(&'static str)) {
     assert!(OBSERVER.set(observer).is_ok(), "a process can have only one coverage observer");
 }
 
-#[doc(hidden)]
 #[cfg(feature = "injected-bugs")]
 pub fn report(point: &'static str) {
     if let Some(observer) = OBSERVER.get() {
@@ -40,6 +39,5 @@ pub fn report(point: &'static str) {
     }
 }
 
-#[doc(hidden)]
 #[cfg(not(feature = "injected-bugs"))]
 pub const fn report(_: &'static str) {}

@@ -35,14 +35,12 @@ pub fn set_chooser(chooser: KnobChooser) {
     assert!(CHOOSER.set(chooser).is_ok(), "a process can have only one knob chooser");
 }
 
-#[doc(hidden)]
 #[cfg(feature = "injected-bugs")]
 pub fn choose<T: Copy>(name: &'static str, constant: T, small_values: &[T]) -> T {
     let index = CHOOSER.get().and_then(|chooser| chooser(name, small_values.len()));
     index.map_or(constant, |index| small_values[index])
 }
 
-#[doc(hidden)]
 #[cfg(not(feature = "injected-bugs"))]
 pub const fn choose<T: Copy>(_: &'static str, constant: T, _: &[T]) -> T {
     constant

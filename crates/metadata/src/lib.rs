@@ -12,7 +12,6 @@
 pub mod access;
 pub mod cluster;
 pub mod coverage;
-mod deprecated;
 pub mod injected;
 pub mod knobs;
 pub mod raft_events;

@@ -34,18 +34,15 @@ pub trait Clock: Send + Sync + fmt::Debug + 'static {
     /// acknowledgements.
     fn wall(&self) -> Timestamp;
     /// Returns whether something may expire by [`Clock::wall`]. A node that has peers must first hear from them.
-    #[doc(hidden)]
     fn is_confirmed(&self) -> bool {
         true
     }
     /// Returns whether [`Clock::wall`] is confirmed, or the node has a quorum without the peers that could confirm it.
-    #[doc(hidden)]
     fn is_authoritative(&self) -> bool {
         self.is_confirmed()
     }
     /// Returns whether [`Clock::wall`] is only this machine's time, because the node has heard none of the peers that it
     /// needs for a quorum.
-    #[doc(hidden)]
     fn is_unchecked(&self) -> bool {
         false
     }

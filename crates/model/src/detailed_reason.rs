@@ -75,7 +75,6 @@ detailed_reasons! {
     /// The calling node was given up by a recovery.
     NodeGivenUp = "NODE_GIVEN_UP",
     /// The node has not been able to fetch the key of the client's token from the identity provider.
-    #[doc(hidden)]
     ProviderKey = "PROVIDER_KEY",
 }
 

@@ -2,7 +2,6 @@
 
 /// Something that may be stored or sent only once all nodes understand it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
 #[non_exhaustive]
 pub enum Feature {
     /// All replicas of a new partition are voters from the start.

@@ -9,20 +9,16 @@ pub mod batch;
 mod caller;
 mod chance;
 mod clock;
-mod deprecated;
 mod detailed_reason;
 pub mod escape;
 mod feature;
 mod identity;
 mod key;
 mod membership;
-#[doc(hidden)]
 pub mod memory;
 mod peer;
 mod record;
-#[doc(hidden)]
 pub mod released_texts;
-#[doc(hidden)]
 pub mod schema;
 mod text;
 mod throttle;
@@ -32,9 +28,7 @@ mod unsyncable;
 pub use caller::{Caller, Proof};
 pub use chance::Chance;
 pub use clock::{Clock, ManualClock, SystemClock, Timestamp};
-#[doc(hidden)]
 pub use detailed_reason::DetailedReason;
-#[doc(hidden)]
 pub use feature::Feature;
 pub use identity::{GroupId, NodeId, NodeNames, NodeNotFound, ReplicaId, TopicId, find_node};
 pub use key::partition_of_key;
@@ -49,13 +43,6 @@ pub use topic::{FIRST_TOPIC, TopicName, TopicNameError};
 pub use unsyncable::{offers_no_directory_sync, sync_all, sync_data};
 
 use std::fmt;
-
-// `Seldom` is the name of `LogThrottle` in earlier releases.
-#[doc(hidden)]
-pub use LogThrottle as Seldom;
-
-#[doc(hidden)]
-pub use deprecated::protocol::*;
 
 /// The newest cluster protocol version that this release supports. The version covers the catalogue's records and the
 /// messages between replicas.
@@ -173,7 +160,6 @@ pub const TERM_STEP: u64 = 1_000_000;
 impl Term {
     /// Returns the initial term of a Raft group that is restored from a backup. `self` is the highest known term of the
     /// original group.
-    #[doc(hidden)]
     #[must_use]
     pub const fn after_restore(self) -> Self {
         Self((self.0 / TERM_STEP + 1).saturating_mul(TERM_STEP))

@@ -58,7 +58,6 @@ impl Membership {
 
     /// Returns whether the voters that `counts` accepts form a majority. During a joint change, they must also form a
     /// majority of the outgoing voters.
-    #[doc(hidden)]
     pub fn has_majority(&self, counts: impl Fn(ReplicaId) -> bool) -> bool {
         [&self.voters, &self.outgoing].into_iter().all(|voters| {
             let counted = voters.iter().filter(|voter| counts(**voter)).count();

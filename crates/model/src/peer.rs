@@ -117,7 +117,6 @@ impl fmt::Debug for CommitNotice {
 /// Shows that a node's leaders are running, except those that it lists. It has no term and no index, so it can neither
 /// confirm a read nor advance a commit.
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct NodeHeartbeat {
     /// The heartbeat applies only to followers whose leader has sent them a message within this time.
     pub coverage: Duration,

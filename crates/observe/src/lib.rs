@@ -7,8 +7,6 @@
 pub mod alerts;
 mod call;
 mod crash;
-mod deprecated;
-#[doc(hidden)]
 pub mod hang;
 mod invalid_requests;
 mod mailbox;
@@ -25,7 +23,6 @@ mod tap;
 #[cfg(test)]
 mod tests;
 mod wait;
-#[doc(hidden)]
 pub mod waker_slab;
 
 pub use call::{Call, TraceContext};
@@ -47,10 +44,3 @@ pub use tap::{
     Attention, Hub, HubLimits, MessageFilter, Tap, TapFilter, TappedMessage, TooManyTaps,
 };
 pub use wait::{Wait, WaitCell};
-
-// Aliases for earlier names, which are reachable through `duramen::node` and `duramen::testing`.
-#[doc(hidden)]
-pub use {MessageFault as Mishap, TappedMessage as Seen};
-
-#[doc(hidden)]
-pub use deprecated::root::*;

@@ -7,12 +7,9 @@ pub mod audit;
 pub mod build_info;
 pub mod crash;
 pub mod data_dir;
-mod deprecated;
 pub mod logger;
-#[doc(hidden)]
 pub mod lookup;
 pub mod notify;
-#[doc(hidden)]
 pub mod output;
 pub mod settings;
 pub mod signals;

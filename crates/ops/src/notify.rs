@@ -9,9 +9,6 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use crate::deprecated::notify::*;
-
 /// Reports the node's state to systemd with `sd_notify`. Does nothing if no service manager started the node.
 #[derive(Debug, Clone)]
 pub struct ServiceManagerNotifier {

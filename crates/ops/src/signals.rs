@@ -10,9 +10,6 @@ use std::sync::Once;
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-#[doc(hidden)]
-pub use crate::deprecated::signals::*;
-
 /// The maximum time for a command to exit after a signal that it handles with [`wait_for_stop_signal`].
 const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -10,7 +10,6 @@ const LISTINGS: [&str; 3] = ["ListBucketResult", "ListBucketV2Result", "ListObje
 ///
 /// A valid page is a complete XML document that either has a continuation token or ends the listing. Returns `None` for
 /// any other document, which `object_store` would mistake for an empty listing.
-#[doc(hidden)]
 pub fn listing_page(document: &str) -> Option<String> {
     let root = root(document)?;
     let is_truncated = element(document, "IsTruncated").trim().eq_ignore_ascii_case("true");

@@ -51,7 +51,6 @@ impl<A: Child> ActorEnv<A> {
     }
 
     /// Returns whether the tree has given this instance up because its thread hung. Takes no lock.
-    #[doc(hidden)]
     pub fn is_abandoned(&self) -> bool {
         self.state.account.has_ended()
     }
@@ -84,11 +83,6 @@ impl<A: Child> ActorEnv<A> {
     /// Returns an address that reaches only this instance and does not follow restarts.
     pub fn addr(&self, context: &Context<A>) -> InstanceAddr<A> {
         InstanceAddr::new(context.address(), Arc::clone(&self.mailbox))
-    }
-
-    #[doc(hidden)]
-    pub fn line(&self, context: &Context<A>) -> InstanceAddr<A> {
-        self.addr(context)
     }
 
     /// Sends the actor a message from itself, which is handled after the messages already in the mailbox.

@@ -84,7 +84,7 @@ macro_rules! receives {
 #[macro_export]
 macro_rules! mail {
     ($($message:ident),+ $(,)?) => {$(
-        impl $crate::observe::Mail for $message {
+        impl ::duramen_observe::Mail for $message {
             const NAME: &'static str = stringify!($message);
         }
     )+};

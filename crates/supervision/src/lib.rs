@@ -83,7 +83,6 @@
 
 #![warn(missing_docs)]
 
-mod deprecated;
 mod env;
 mod envelope;
 mod error;
@@ -110,8 +109,6 @@ mod watchdog;
 #[cfg(test)]
 mod tests;
 
-pub use duramen_model as model;
-pub use duramen_observe as observe;
 pub use env::{ActorEnv, Child};
 pub use envelope::{Envelope, Receives};
 pub use error::{AskError, Escalation, Load, Refused, TreeError};
@@ -120,7 +117,6 @@ pub use fence::{Fence, FenceError, FenceToken, FencedDiskWriteGuard};
 pub use instance::Fault;
 pub use instance_addr::InstanceAddr;
 pub use path::ActorPath;
-#[doc(hidden)]
 pub use probe::ShardProbe;
 pub use reference::ActorRef;
 pub use reply::{Pending, Reply};
@@ -133,10 +129,3 @@ pub use status::{Event, EventKind, Kind, State, TreeStatus};
 pub use supervisor::{Environment, Supervisor};
 pub use tally::Tally;
 pub use tree::TreeHandle;
-
-// Aliases for the former names, kept because `duramen::testing` exposes these types through `TreeHandle`.
-#[doc(hidden)]
-pub use {ActorEnv as Seat, ActorThread as Place, InstanceAddr as Line};
-
-#[doc(hidden)]
-pub use deprecated::root::*;

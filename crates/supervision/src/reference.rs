@@ -136,13 +136,11 @@ impl<A: Child> ActorRef<A> {
     }
 
     /// Returns whether the actor's thread is known to hang.
-    #[doc(hidden)]
     pub fn is_thread_hung(&self) -> bool {
         self.slot.with_hang_signal(|signal| signal.is_some_and(|signal| signal.is_raised()))
     }
 
     /// Returns a watch that ends the wait for a reply if the actor's thread hangs. Call this before sending the request.
-    #[doc(hidden)]
     pub fn watch_thread(&self) -> HangWatch {
         self.slot.with_hang_signal(HangWatch::new)
     }
@@ -168,7 +166,6 @@ impl<A: Child> ActorRef<A> {
     }
 
     /// Returns the signal that wakes its waiters after each change of [`ActorRef::state`].
-    #[doc(hidden)]
     pub fn state_changes(&self) -> &Notify {
         &self.slot.state.state_changes
     }

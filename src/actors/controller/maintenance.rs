@@ -217,7 +217,7 @@ impl ClusterMaintenanceTask {
         let catalogue = Arc::clone(catalogue);
         let inputs = inputs.clone();
         let updating = blocking_if_large(catalogue.partition_count(), move || {
-            let scope = balancer.update_with(&catalogue, &inputs, now);
+            let scope = balancer.update(&catalogue, &inputs, now);
             (balancer, scope)
         });
         (self.balancer, self.balance.scope) = updating.await;

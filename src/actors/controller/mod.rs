@@ -18,13 +18,6 @@ pub use change::{Control, ControlParts};
 pub use formation::{ClusterFormationError, Formation, FormationHost, FormationOptions, form};
 pub use maintenance::MaintenanceOptions;
 
-// These aliases keep the names under which the released API of `node::controller` exposed the types.
-#[doc(hidden)]
-pub use {
-    calls::ReplicaControl as GroupActs, formation::FormationHost as Home,
-    maintenance::MaintenanceOptions as DutyOptions,
-};
-
 use actix::prelude::*;
 use duramen_supervision::{ActorEnv, Backoff, ChildSpec, Restart};
 use std::sync::Arc;

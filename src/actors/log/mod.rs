@@ -37,10 +37,6 @@ pub use plan::{LogPlan, SharedLogState};
 pub use pool::IoPool;
 pub(crate) use rounds::JournalHost;
 
-// These aliases keep the names under which the released API of `node::controller` exposed the types.
-#[doc(hidden)]
-pub use {plan::SharedLogState as Lives, pool::IoPool as Crew};
-
 use super::raft::{LogReady, RaftActor, RetentionDue};
 use crate::history::{Event, FollowerProgressTracker};
 use crate::log::cold::ColdList;

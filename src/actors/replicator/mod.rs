@@ -19,8 +19,6 @@ mod session;
 mod window;
 
 pub use duramen_api::replicas::PeerMessageInbox;
-#[doc(hidden)]
-pub use outbox::OutboxReservation as Room;
 pub use outbox::{Outbox, OutboxLimits, OutboxReservation, PeerCounters};
 pub use registry::{PeerEvents, Peers, PeersParts};
 pub(crate) use window::WINDOW_BYTES_MAX;

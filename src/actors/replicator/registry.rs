@@ -29,7 +29,6 @@ pub trait PeerEvents: Send + Sync {
     fn reachable(&self, node: NodeId);
 
     /// Reports that the connection for entries has timed out, although `node` still responded on the control connection.
-    #[doc(hidden)]
     fn entries_stalled(&self, _node: NodeId) {}
 }
 

@@ -23,7 +23,6 @@ pub(crate) mod uploads;
 
 pub use crate::backup::LoweredPosition;
 pub use access::RestoredAccess;
-#[doc(hidden)]
 pub use duramen_model::TERM_STEP;
 pub use error::RestoreError;
 pub use from_backup::{end_retention, restore};

@@ -5,8 +5,8 @@ mod report;
 mod resolve;
 
 pub use duramen_api::observe::{
-    Acted, Acting, Action, InHand, LogLevelControl, LogLevels, ObserveApi, ObserveError, OpenTap,
-    PartKind, PartReport, PlaceKind, PlaceReport, TreeReport, WaitReasonExplainer,
+    Acted, Acting, Action, LogLevelControl, LogLevels, ObserveApi, ObserveError, OpenTap, PartKind,
+    PartReport, TreeReport, WaitReasonExplainer,
 };
 
 use crate::actors::plugins::Plugins;

@@ -58,7 +58,6 @@ pub trait Disk: Send + Sync + fmt::Debug + 'static {
     /// A file system that has run out of inodes has 0 bytes available.
     fn free_bytes(&self, path: &Path) -> io::Result<u64>;
     /// Returns the cache of open files that the logs on this disk share. Without one, a log keeps all segments open.
-    #[doc(hidden)]
     fn file_cache(&self) -> Option<&FileCachingDisk> {
         None
     }
@@ -98,7 +97,6 @@ pub trait DiskFile: Send + Sync + fmt::Debug + 'static {
     /// (`posix_fallocate`). On a copy-on-write file system, writing to those blocks may still run out of space.
     fn allocate(&self, len_bytes: u64) -> io::Result<()>;
     /// Returns the disk space that the file occupies. That is less than its length if it is sparse or compressed.
-    #[doc(hidden)]
     fn occupied_bytes(&self) -> io::Result<u64> {
         self.len()
     }

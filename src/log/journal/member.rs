@@ -70,7 +70,6 @@ impl Log {
     ///
     /// # Errors
     /// Fails like [`JournalFiles::replay_into`]. The journal then keeps its copies of the log's entries.
-    #[doc(hidden)]
     pub fn join(
         &mut self,
         journal: &Arc<Journal>,
@@ -108,7 +107,6 @@ impl Log {
     ///
     /// If this returns true, call [`Journal::sync`] and then [`Log::sync_staged`]. It returns false if a journal sync
     /// could not make the whole log durable, in which case the caller must sync the segment.
-    #[doc(hidden)]
     pub fn stage(&mut self, entries: &[Entry]) -> bool {
         let last = self.last_index();
         let durable = self.durable_index();
@@ -137,14 +135,12 @@ impl Log {
     }
 
     /// Returns whether the journal has made the log durable up to its last entry, so the segment needs no sync.
-    #[doc(hidden)]
     pub fn is_covered(&self) -> bool {
         self.journal_membership.as_ref().and_then(PerLogJournalHandle::last_durable_index)
             == Some(self.last_index())
     }
 
     /// Returns whether the log has copied entries to the journal since it last synced its segment.
-    #[doc(hidden)]
     pub fn needs_journal(&self) -> bool {
         self.journal_membership.as_ref().is_some_and(|member| member.staged.is_some())
     }
@@ -153,7 +149,6 @@ impl Log {
     ///
     /// # Errors
     /// As [`Log::sync`].
-    #[doc(hidden)]
     pub fn sync_staged(&mut self) -> Result<Synced, LogError> {
         self.check_alive()?;
         if self.is_covered() {
@@ -167,7 +162,6 @@ impl Log {
     ///
     /// # Errors
     /// As [`Log::sync`].
-    #[doc(hidden)]
     pub fn release_copies(&mut self) -> Result<(), LogError> {
         let _synced = self.sync()?;
         // `sync` releases the journal's copies only if this `Log` staged any, so release those from before it was

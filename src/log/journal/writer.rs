@@ -57,16 +57,21 @@ impl std::fmt::Display for JournalTrouble {
 /// The journal's counters since start-up, and its current state.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct JournalStatus {
+    /// The number of times that the journal was synced.
     pub syncs: u64,
     /// The number of appends that the journal's syncs have covered.
     pub appends: u64,
+    /// The bytes written to journal files.
     pub written_bytes: u64,
+    /// The number of erased files that were used again.
     pub reused_files: u64,
+    /// The number of entries that recovery copied from the journal into logs.
     pub replayed_entries: u64,
     /// The number of journal files that recovery would read if the node restarted now.
     pub files: usize,
     /// The number of logs with entries that are durable only in the journal.
     pub logs: usize,
+    /// What keeps the journal from working, if anything.
     pub trouble: Option<JournalTrouble>,
 }
 
@@ -195,6 +200,7 @@ impl Journal {
         self.files_begun.load(Ordering::Relaxed)
     }
 
+    /// Returns the journal's counters and state.
     pub fn status(&self) -> JournalStatus {
         let state = self.state.lock();
         let files = state.contents.files.len();

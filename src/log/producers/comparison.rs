@@ -7,7 +7,6 @@ use duramen_model::Offset;
 
 impl ProducerTable {
     /// Returns the offset after the last batch that was applied to the table.
-    #[doc(hidden)]
     pub fn applied_end(&self) -> Offset {
         self.applied
     }
@@ -15,7 +14,6 @@ impl ProducerTable {
     /// Returns whether the tables are equal, except for the parts in which replicas may differ. These are the start
     /// times of open transactions, the aborted transactions below `log_start`, and the batches below
     /// `forgotten_before`, whose producers some replica may have expired.
-    #[doc(hidden)]
     pub fn agrees_with(&self, other: &Self, log_start: Offset, forgotten_before: Offset) -> bool {
         self.batches_from(forgotten_before).eq(other.batches_from(forgotten_before))
             && self

@@ -15,7 +15,6 @@ mod table;
 mod transactions;
 mod transactions_codec;
 
-#[doc(hidden)]
 pub use aborted::{Aborted, AbortedWithin};
 pub use codec::{ProducersError, read_snapshot_state, snapshot_state};
 pub(crate) use eviction::PRODUCER_MEMORY_BYTES;

@@ -116,7 +116,6 @@ impl Node {
     }
 
     /// Like [`Node::start_with`], but with additional protocols.
-    #[doc(hidden)]
     pub fn start_with_ports(
         settings: &Settings,
         mut surroundings: Surroundings,

@@ -1,8 +1,11 @@
 //! Fuzzes the records of the controller's log, which every node applies to its catalogue.
 
+use duramen_metadata::cluster::planner::PlannerInputs;
+use duramen_metadata::cluster::view::{NodeView, Reachability};
 use duramen_metadata::cluster::{
-    Catalogue, CatalogueLogReplayer, CatalogueRecord, Command, ForwardedCommandResponse,
-    NodeLiveness, NodeReport, PROTOCOL, PROTOCOL_MIN, RecordReplayOutcome, TopicSettings, plan,
+    Catalogue, CatalogueLogReplayer, CatalogueRecord, ClusterBalancingMode, Command,
+    ForwardedCommandResponse, NodeReport, PROTOCOL, PROTOCOL_MIN, RecordReplayOutcome,
+    TopicSettings,
 };
 use duramen_model::{NodeId, Offset, ReplicaId, Term, TopicName};
 use duramen_ops::settings::{ByteSize, Value};
@@ -69,7 +72,8 @@ fn check_invariants(catalogue: &Catalogue) {
 /// planning must terminate.
 pub(super) fn placement(bytes: &[u8]) {
     let mut catalogue = founded_catalogue();
-    let mut sight = NodeLiveness { alive: BTreeSet::from([NodeId(1)]), ..NodeLiveness::default() };
+    let mut alive = BTreeSet::from([NodeId(1)]);
+    let mut inputs = PlannerInputs::default();
     let mut joined = 1;
     for [operation, number] in bytes.as_chunks().0.iter().take(40) {
         let node = NodeId(1 + u32::from(*number) % joined);
@@ -77,7 +81,7 @@ pub(super) fn placement(bytes: &[u8]) {
         let command = match operation % 9 {
             0 if joined < 9 => {
                 joined += 1;
-                sight.alive.insert(NodeId(joined));
+                alive.insert(NodeId(joined));
                 Command::Register(node_self(joined, *number))
             }
             1 => Command::CreateTopic {
@@ -96,13 +100,13 @@ pub(super) fn placement(bytes: &[u8]) {
             4 => Command::Leave { node },
             5 => Command::Remove { node },
             6 => {
-                if !sight.alive.remove(&node) {
-                    sight.alive.insert(node);
+                if !alive.remove(&node) {
+                    alive.insert(node);
                 }
                 continue;
             }
             7 => {
-                let silent = [&mut sight.doubtful, &mut sight.given_up];
+                let silent = [&mut inputs.doubtful, &mut inputs.given_up];
                 for set in silent {
                     if !set.remove(&node) && number % 3 == 0 {
                         set.insert(node);
@@ -119,9 +123,16 @@ pub(super) fn placement(bytes: &[u8]) {
         let _ = catalogue.apply(&command);
         check_invariants(&catalogue);
     }
-    let planned = plan(&catalogue, &sight, 4096);
+    let members = catalogue.nodes.iter().map(|(id, node)| {
+        let reachability =
+            if alive.contains(id) { Reachability::Reachable } else { Reachability::Down };
+        (*id, NodeView::of(node, reachability))
+    });
+    inputs.snapshot = members.collect();
+    let plan = || inputs.plan(&catalogue, &ClusterBalancingMode::All.into(), 4096);
+    let planned = plan();
     assert!(planned.len() < 4096, "planning does not terminate: {:?}", planned.last());
-    assert_eq!(planned, plan(&catalogue, &sight, 4096), "results differ for the same cluster");
+    assert_eq!(planned, plan(), "results differ for the same cluster");
     for step in planned {
         catalogue.apply(&step).expect("every planned step is accepted");
         check_invariants(&catalogue);

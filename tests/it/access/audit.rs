@@ -2,12 +2,12 @@
 
 use super::{Issuer, batch, code};
 use crate::harness::binary;
-use duramen::access::{AUDIT_TOPIC, AuditHashChain, verify_line};
-use duramen::ops::audit;
-use duramen::ops::settings::{Settings, Value};
 use duramen::testing::{Cluster, TestNode, block_on, until};
-use duramen::wire::client::Target;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::Target;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_metadata::access::{AUDIT_TOPIC, AuditHashChain, verify_line};
+use duramen_ops::audit;
+use duramen_ops::settings::{Settings, Value};
 use std::fs;
 use tonic::Code;
 

@@ -1,12 +1,12 @@
 // A cluster: one policy on all nodes, through changes of leaders, restarts, and nodes that join.
 
 use super::{Issuer, batch, code, raw};
-use duramen::access::Action;
-use duramen::model::FIRST_TOPIC;
-use duramen::ops::settings::{Settings, Value};
 use duramen::testing::{Cluster, block_on, until, until_ok};
-use duramen::wire::client::{Consistency, FetchOptions, Position, Target};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Consistency, FetchOptions, Position, Target};
+use duramen_metadata::access::Action;
+use duramen_model::FIRST_TOPIC;
+use duramen_ops::settings::{Settings, Value};
 use duramen_sim::simulate;
 use pb::change_access_request::Change;
 use prost::Message;
@@ -290,7 +290,7 @@ fn a_forwarded_request_is_authorized_as_its_client_and_only_nodes_may_forward() 
     // The control: a request with a node's proof is accepted.
     let key: Vec<u8> = (0..32).collect();
     let mut request = tonic::Request::new(());
-    duramen::wire::peer::PeerProof::of(&key).show(&mut request);
+    duramen_client::wire::peer::PeerProof::of(&key).show(&mut request);
     let proof = request.metadata().get("duramen-peer-proof").unwrap().to_str().unwrap().to_owned();
     let believed = vec![passed_on, ("duramen-peer-proof", proof)];
     until_ok("the leader, which may have changed, stores the record", || {

@@ -4,10 +4,10 @@ use super::kafka::signed_in;
 use super::{Issuer, code, raw};
 use crate::frontends::kafka_groups as kafka;
 use duramen::testing::{PATIENCE, TestNode, block_on, until};
-use duramen::wire::client::{
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{
     Bearer, Client, ClientError, ClientOptions, ClusterClient, ClusterOptions, GroupEvent,
 };
-use duramen::wire::pb::duramen::v1 as pb;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{DeleteGroupsRequest, DescribeGroupsRequest};
 use pb::change_access_request::Change;

@@ -6,7 +6,7 @@ use crate::frontends::kafka::{Client, range, versions};
 use crate::frontends::kafka_fetch::Consumer;
 use crate::frontends::kafka_groups::{self as kafka, topic};
 use duramen::testing::{TestNode, block_on, until};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};

@@ -25,14 +25,16 @@ mod transactions;
 mod unknown_policy;
 mod without_rules;
 
-use duramen::access::{RequiredTokenClaims, SigningKeys, TokenSigningAlgorithm, new_token};
-use duramen::model::{Clock, SystemClock};
-use duramen::ops::settings::Settings;
 use duramen::testing::{block_on, until};
-use duramen::wire::client::{
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{
     Admin, Bearer, Client, ClientError, ClientOptions, Consistency, FetchOptions, Position,
 };
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_metadata::access::{
+    RequiredTokenClaims, SigningKeys, TokenSigningAlgorithm, new_token,
+};
+use duramen_model::{Clock, SystemClock};
+use duramen_ops::settings::Settings;
 use pb::change_access_request::Change;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -145,7 +147,7 @@ pub fn code<T>(outcome: &Result<T, ClientError>) -> Option<Code> {
 /// A record batch as clients encode it.
 pub fn batch(value: &str) -> bytes::Bytes {
     use duramen::log::batch::BatchBuilder;
-    use duramen::model::{Record, Timestamp};
+    use duramen_model::{Record, Timestamp};
     let record = Record::of_value(value.as_bytes().to_vec(), Timestamp(1_700_000_000_000));
     let mut builder = BatchBuilder::new();
     builder.push(&record).unwrap();

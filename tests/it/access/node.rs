@@ -3,12 +3,12 @@
 use super::{FOLLOW, Issuer, batch, code};
 use crate::harness::binary;
 use change::Change;
-use duramen::access::AuditEntry;
-use duramen::ops::audit;
 use duramen::testing::{TestNode, block_on, until};
-use duramen::wire::client::Target;
-use duramen::wire::pb::duramen::v1::{TestAccessRequest, change_access_request as change};
-use duramen::wire::pb::log::v1 as proglog;
+use duramen_client::Target;
+use duramen_client::wire::pb::duramen::v1::{TestAccessRequest, change_access_request as change};
+use duramen_client::wire::pb::log::v1 as proglog;
+use duramen_metadata::access::AuditEntry;
+use duramen_ops::audit;
 use duramen_sim::simulate;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -27,7 +27,7 @@ fn a_right_that_is_taken_ends_open_streams_also_those_that_wait() {
     let mut alice = issuer.client(node.rpc_addr(), "alice");
     let (mut sink, mut acks) = block_on(alice.produce_stream(log(), 4)).unwrap();
     block_on(sink.send(batch("one"))).unwrap();
-    assert!(matches!(block_on(acks.next()), Ok(Some(duramen::wire::client::Answer::Ack(_)))));
+    assert!(matches!(block_on(acks.next()), Ok(Some(duramen_client::Answer::Ack(_)))));
     let mut reading = block_on(alice.fetch(&log(), FOLLOW)).unwrap();
     assert_eq!(block_on(reading.next()).unwrap().unwrap().next.0, 1);
     // From here on the stream waits at the end of the log, and nothing is appended.
@@ -37,7 +37,7 @@ fn a_right_that_is_taken_ends_open_streams_also_those_that_wait() {
     assert_eq!(code(&ended), Some(Code::PermissionDenied), "{ended:?}");
     block_on(sink.send(batch("two"))).unwrap();
     match block_on(acks.next()) {
-        Ok(Some(duramen::wire::client::Answer::Refused { refusal, .. })) => {
+        Ok(Some(duramen_client::Answer::Refused { refusal, .. })) => {
             assert_eq!(refusal.code, Code::PermissionDenied);
             assert!(refusal.definite);
         }
@@ -58,13 +58,13 @@ fn a_stream_ends_when_its_token_expires() {
             .start();
         issuer.enforce(node.rpc_addr(), "p, alice, log, consume");
         let token = issuer.token_for("alice", Duration::from_secs(3));
-        let options = duramen::wire::client::ClientOptions {
-            token: duramen::wire::client::Bearer::new(&token).unwrap(),
+        let options = duramen_client::ClientOptions {
+            token: duramen_client::Bearer::new(&token).unwrap(),
             ..Default::default()
         };
         let address = node.rpc_addr().to_string();
         let ended = block_on(async {
-            let mut client = duramen::wire::client::Client::connect(&address, options).await?;
+            let mut client = duramen_client::Client::connect(&address, options).await?;
             client.fetch(&log(), FOLLOW).await?.next().await
         });
         assert_eq!(code(&ended), Some(Code::Unauthenticated), "{ended:?}");
@@ -73,7 +73,7 @@ fn a_stream_ends_when_its_token_expires() {
 
 /// Calls through proglog's own interface, with a token.
 fn proglog_calls(node: &TestNode, token: &str) -> [Result<(), tonic::Status>; 3] {
-    let mut bearer = duramen::wire::client::Bearer::new(token).unwrap();
+    let mut bearer = duramen_client::Bearer::new(token).unwrap();
     let address = format!("http://{}", node.rpc_addr());
     block_on(async {
         let channel = tonic::transport::Endpoint::from_shared(address).unwrap().connect().await;
@@ -247,8 +247,9 @@ fn no_administrator_is_locked_out_by_mistake_and_decisions_can_be_tested() {
     let issuer = Issuer::new();
     let node = TestNode::builder().settings(issuer.trusted()).start();
     let mut root = issuer.admin(node.rpc_addr());
-    let switch =
-        duramen::wire::pb::duramen::v1::ChangeAccessRequest { change: Some(Change::Switch(true)) };
+    let switch = duramen_client::wire::pb::duramen::v1::ChangeAccessRequest {
+        change: Some(Change::Switch(true)),
+    };
     let refused = block_on(root.change_access(switch.clone()));
     assert_eq!(code(&refused), Some(Code::FailedPrecondition), "{refused:?}");
     issuer.change(node.rpc_addr(), Change::Add("p, role:ops, *, *\ng, olga, role:ops".into()));

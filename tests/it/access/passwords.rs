@@ -7,10 +7,10 @@ use crate::frontends::kafka_groups::metadata;
 use crate::harness::binary;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use duramen::access::scram::Scram;
 use duramen::testing::{PATIENCE, TestNode, block_on, until_ok};
-use duramen::wire::client::{Admin, Bearer, Client, ClientOptions, Target};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Admin, Bearer, Client, ClientOptions, Target};
+use duramen_metadata::access::scram::Scram;
 use kafka_protocol::error::ResponseError as KafkaCode;
 use kafka_protocol::messages::alter_user_scram_credentials_request::{
     ScramCredentialDeletion, ScramCredentialUpsertion,

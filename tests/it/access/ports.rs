@@ -5,7 +5,7 @@ use super::{Issuer, raw};
 use crate::harness::binary;
 use bytes::Bytes;
 use duramen::testing::{PATIENCE, TestNode, block_on};
-use duramen::wire::pb::duramen::v1::ProduceResponse;
+use duramen_client::wire::pb::duramen::v1::ProduceResponse;
 use prost::Message;
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -3,10 +3,12 @@
 use super::{FOLLOW, Issuer, code};
 use crate::harness::binary::http_with;
 use crate::tls::{Pki, issued, now};
-use duramen::access::{RequiredTokenClaims, SigningKeys, TokenSigningAlgorithm, new_token};
-use duramen::ops::settings::Value;
 use duramen::testing::{PATIENCE, TestNode, block_on, until};
-use duramen::wire::client::{Bearer, Client, ClientOptions, Target};
+use duramen_client::{Bearer, Client, ClientOptions, Target};
+use duramen_metadata::access::{
+    RequiredTokenClaims, SigningKeys, TokenSigningAlgorithm, new_token,
+};
+use duramen_ops::settings::Value;
 use parking_lot::Mutex;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

@@ -1,12 +1,12 @@
 // Calls any method by its path, with any bytes as messages, like a client that follows no rules.
 
 use bytes::{Buf, BufMut, Bytes};
-use duramen::guards::tls::ClientTls;
 use duramen::testing::{block_on, until};
-use duramen::wire::client::Groups;
-use duramen::wire::dial;
-use duramen::wire::pb::DESCRIPTORS;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::Groups;
+use duramen_client::wire::dial;
+use duramen_client::wire::pb::DESCRIPTORS;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_guards::tls::ClientTls;
 use prost::Message;
 use tokio_stream::Stream;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};

@@ -3,8 +3,8 @@
 use super::Issuer;
 use super::passwords::{PASSWORD, http_status, scram_exchange, sees_log, set_user, start};
 use crate::frontends::kafka::Client;
-use duramen::access::scram::Scram;
 use duramen::testing::{PATIENCE, TestNode, block_on, until};
+use duramen_metadata::access::scram::Scram;
 use duramen_sim::simulate;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::{ApiVersionsRequest, SaslHandshakeRequest};

@@ -3,10 +3,10 @@
 use super::{FOLLOW, Issuer, batch, code};
 use crate::harness::process::{EXE, Process};
 use duramen::testing::{PATIENCE, TestNode, block_on, until};
-use duramen::wire::client::{
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{
     Bearer, Client, ClientOptions, ClusterClient, ClusterOptions, Partitioning, Target,
 };
-use duramen::wire::pb::duramen::v1 as pb;
 use std::fs;
 use std::process::Command;
 use std::time::Duration;

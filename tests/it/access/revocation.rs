@@ -3,11 +3,11 @@
 
 use super::{FOLLOW, Issuer, batch, code, raw};
 use bytes::Bytes;
-use duramen::access::{SigningKeys, TokenSigningAlgorithm};
 use duramen::testing::{PATIENCE, TestNode, block_on, until};
-use duramen::wire::client::{Answer, Target};
-use duramen::wire::pb::duramen::v1 as pb;
-use duramen::wire::pb::duramen::v1::change_access_request::Change;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1::change_access_request::Change;
+use duramen_client::{Answer, Target};
+use duramen_metadata::access::{SigningKeys, TokenSigningAlgorithm};
 use duramen_sim::simulate;
 use prost::Message;
 use std::io::{Read, Write};
@@ -179,8 +179,8 @@ fn streams_of_a_token_go_on_when_another_key_comes_beside_its_own() {
     std::fs::write(&next, both.to_string()).unwrap();
     std::fs::rename(next, issuer.keys_file()).unwrap();
     let issued = {
-        use duramen::access::{RequiredTokenClaims, new_token};
-        use duramen::model::{Clock, SystemClock};
+        use duramen_metadata::access::{RequiredTokenClaims, new_token};
+        use duramen_model::{Clock, SystemClock};
         let now = SystemClock::new().wall();
         let hour = Duration::from_secs(3600);
         new_token(&another, "alice", &RequiredTokenClaims::default(), now, hour).unwrap()
@@ -213,7 +213,7 @@ fn a_peer_that_may_be_none_any_more_is_cut_off() {
             to: number.0,
             to_uuid: known.uuid.clone(),
             protocol_min: 1,
-            protocol_max: duramen::model::PROTOCOL,
+            protocol_max: duramen_model::PROTOCOL,
             version: "0".into(),
         };
         let frame = pb::PeerFrame { introduction: Some(introduction), ..Default::default() };
@@ -262,8 +262,7 @@ fn no_client_writes_the_audit_log_through_a_node_without_access_control() {
     let node = TestNode::start();
     let address = node.rpc_addr().to_string();
     let refused = block_on(async {
-        let mut client =
-            duramen::wire::client::Client::connect(&address, Default::default()).await?;
+        let mut client = duramen_client::Client::connect(&address, Default::default()).await?;
         client.produce_once(&Target::topic("_audit"), batch("x")).await
     });
     assert_eq!(code(&refused), Some(Code::PermissionDenied), "{refused:?}");

@@ -3,15 +3,15 @@
 
 use super::cluster::{addresses, canary_gets_nothing_at, enforce_everywhere, log, start_with};
 use super::{FOLLOW, Issuer, batch, code, raw};
-use duramen::access::Action;
-use duramen::cluster::Catalogue;
-use duramen::model::{FIRST_TOPIC, GroupId, TopicName};
-use duramen::supervision::Fault;
 use duramen::testing::{Cluster, block_on, until, until_ok};
-use duramen::wire::client::{Admin, ClientError};
-use duramen::wire::pb::duramen::v1 as pb;
-use duramen::wire::pb::duramen::v1::change_access_request::Change;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1::change_access_request::Change;
+use duramen_client::{Admin, ClientError};
+use duramen_metadata::access::Action;
+use duramen_metadata::cluster::Catalogue;
+use duramen_model::{FIRST_TOPIC, GroupId, TopicName};
 use duramen_sim::simulate;
+use duramen_supervision::Fault;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::Code;

@@ -5,10 +5,10 @@ use super::cluster::start_with;
 use crate::frontends::kafka::Client as Kafka;
 use crate::frontends::kafka_groups::metadata;
 use crate::harness::binary::{http, run};
-use duramen::access::AUDIT_TOPIC;
-use duramen::net::authenticator::START_HOLD_MAX;
 use duramen::testing::{block_on, until};
-use duramen::wire::pb::duramen::v1::change_access_request::Change;
+use duramen_client::wire::pb::duramen::v1::change_access_request::Change;
+use duramen_frontends::net::authenticator::START_HOLD_MAX;
+use duramen_metadata::access::AUDIT_TOPIC;
 use std::time::Instant;
 
 #[test]

@@ -5,7 +5,7 @@ use super::kafka::signed_in;
 use super::{Issuer, code};
 use crate::frontends::kafka_groups as kafka;
 use duramen::testing::{block_on, until};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_sim::simulate;
 use kafka_protocol::error::ResponseError as KafkaCode;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;

@@ -12,8 +12,8 @@ use crate::frontends::kafka_shares as shares;
 use crate::harness::binary;
 use bytes::Bytes;
 use duramen::testing::{TestNode, block_on, until};
-use duramen::wire::client::Target;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::Target;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::Request;
@@ -98,7 +98,7 @@ impl Scene {
 }
 
 /// Enqueues two messages, and leases one.
-async fn leased_job(root: &duramen::wire::client::Client) -> String {
+async fn leased_job(root: &duramen_client::Client) -> String {
     let mut queue = root.queue();
     let namespace = NAMESPACE.to_owned();
     let create = pb::CreateNamespaceRequest { name: namespace.clone(), shards: 1 };

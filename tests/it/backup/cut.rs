@@ -6,7 +6,7 @@ use crate::frontends::kafka::Client as Kafka;
 use crate::frontends::kafka_transactions::Producer;
 use duramen::backup::{self, ProgressReporter};
 use duramen::testing::{Cluster, block_on, until_ok};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_store::Store;
 use std::future::poll_fn;
 use std::pin::pin;

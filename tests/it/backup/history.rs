@@ -1,10 +1,10 @@
 // An incremental backup shares files only while the partition has their records.
 
 use super::{append, create, values};
-use duramen::api::partition::PartitionApi;
 use duramen::backup;
-use duramen::model::{Record, Timestamp};
 use duramen::testing::{Cluster, block_on, until_ok};
+use duramen_api::partition::PartitionApi;
+use duramen_model::{Record, Timestamp};
 use duramen_store::Store;
 use std::path::Path;
 use std::process::Command;
@@ -66,9 +66,9 @@ fn files_stay_shared_after_a_restart_and_with_a_backup_whose_cut_no_node_has_not
         create(&store, &cluster);
     }
     // The first file then begins below the start.
-    let name = duramen::model::TopicName::new("log").unwrap();
-    let before = [(0, duramen::model::Offset(1))].into();
-    let delete = duramen::cluster::Command::DeleteRecords { name, before };
+    let name = duramen_model::TopicName::new("log").unwrap();
+    let before = [(0, duramen_model::Offset(1))].into();
+    let delete = duramen_metadata::cluster::Command::DeleteRecords { name, before };
     block_on(cluster.node(1).cluster().control.change(delete)).unwrap();
     cluster.stop_node(1);
     cluster.restart(1);

@@ -3,13 +3,13 @@
 use super::{append, create, create_around, create_compacted, source, try_create, values};
 use crate::frontends::kafka::Client as Kafka;
 use crate::frontends::kafka_transactions::Producer;
-use duramen::api::partition::PartitionApi;
 use duramen::backup::{self, ProgressReporter};
-use duramen::cluster::Command;
 use duramen::log::disk::SimDisk;
-use duramen::model::{Offset, Record, Timestamp, TopicName};
 use duramen::testing::{Cluster, block_on, until, until_ok};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_api::partition::PartitionApi;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_metadata::cluster::Command;
+use duramen_model::{Offset, Record, Timestamp, TopicName};
 use duramen_sim::simulate;
 use duramen_store::Store;
 use std::future::poll_fn;

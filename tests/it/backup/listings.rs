@@ -4,10 +4,10 @@ use super::{all_whole, append, create, create_around, source, values};
 use crate::harness::bucket::{Bucket, Fault};
 use bytes::Bytes;
 use duramen::backup::{self, LEASE, VerifyDepth};
-use duramen::model::{GroupId, Offset, TopicId};
 use duramen::testing::{Cluster, block_on};
 use duramen::tiering::partition_prefix;
 use duramen::tiering::{list_again, list_objects};
+use duramen_model::{GroupId, Offset, TopicId};
 
 /// From now on listings lack the keys that contain this.
 fn hide(bucket: &Bucket, part: &str) {

@@ -16,15 +16,15 @@ mod standby;
 mod store;
 
 use crate::harness::PATIENCE;
-use duramen::api::partition::PartitionApi;
 use duramen::backup::{
     self, BackupError, ClusterBackupOptions, Manifest, ProgressReporter, VerifyDepth,
 };
 use duramen::log::batch::{self, BatchLimits};
-use duramen::model::{Offset, Record, Timestamp, TopicName};
 use duramen::testing::{Cluster, block_on, until_ok};
-use duramen::wire::client::ClientOptions;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_api::partition::PartitionApi;
+use duramen_client::ClientOptions;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::{Offset, Record, Timestamp, TopicName};
 use duramen_store::Store;
 use std::future::poll_fn;
 use std::pin::pin;

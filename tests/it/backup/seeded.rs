@@ -5,15 +5,15 @@ use super::{all_whole, append, source, values};
 use crate::harness::PATIENCE;
 use crate::harness::binary::run;
 use crate::harness::bucket::{Bucket, Fault, Request};
-use duramen::api::partition::PartitionApi;
 use duramen::backup::restore::restore;
 use duramen::backup::{
     self, BackupError, ClusterBackupOptions, LEASE, ProgressReporter, VerifyDepth,
 };
-use duramen::model::Chance;
-use duramen::ops::settings::Value;
 use duramen::testing::{Cluster, block_on, runtime};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_api::partition::PartitionApi;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::Chance;
+use duramen_ops::settings::Value;
 use duramen_store::Store;
 use std::hash::{DefaultHasher, Hash, Hasher};
 

@@ -7,7 +7,7 @@ use crate::harness::process::Process;
 use crate::harness::{PATIENCE, free_addr};
 use duramen::backup;
 use duramen::testing::{Chance, Cluster, block_on, until};
-use duramen::wire::client::Groups;
+use duramen_client::Groups;
 use duramen_store::{Location, Store, StoreOptions};
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::FileExt;

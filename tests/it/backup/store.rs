@@ -3,7 +3,7 @@
 use super::{all_whole, append, create, create_around, source, try_create, values};
 use duramen::backup::{self, BackupError, LEASE};
 use duramen::testing::{Cluster, block_on};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_store::Store;
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 // Balancing: which partitions a new node gets, and that stored commands are still answered as they were.
 
 use super::*;
-use duramen::cluster::CatalogueLogReplayer;
-use duramen::model::NodeId;
+use duramen_metadata::cluster::CatalogueLogReplayer;
+use duramen_model::NodeId;
 use duramen_sim::simulate;
 use serde_json::{Value, json};
 

@@ -3,11 +3,11 @@
 use super::super::frontends::kafka::{Client, fetch, fetched};
 use super::super::services::{Add, serve};
 use super::{append, other_than};
-use duramen::api::partition::{PartitionApi, ProduceError, ReadError};
 use duramen::log::batch::BatchBuilder;
-use duramen::model::{GroupId, Offset, Record, Timestamp};
-use duramen::services::host::ServiceUnavailable;
 use duramen::testing::{Cluster, block_on};
+use duramen_api::partition::{PartitionApi, ProduceError, ReadError};
+use duramen_model::{GroupId, Offset, Record, Timestamp};
+use duramen_services::host::ServiceUnavailable;
 use duramen_sim::simulate;
 use kafka_protocol::error::ResponseError as Code;
 use std::net::SocketAddr;

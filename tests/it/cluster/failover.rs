@@ -1,12 +1,12 @@
 // What becomes of records and reads when leaders change.
 
 use super::{append, other_than, small, status};
-use duramen::api::partition::{PartitionApi, ReadError};
-use duramen::cluster::Command;
-use duramen::model::{FIRST_TOPIC, GroupId, NodeId, Offset};
-use duramen::ops::settings::ByteSize;
 use duramen::testing::{Cluster, LoadPlan, block_on};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_api::partition::{PartitionApi, ReadError};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_metadata::cluster::Command;
+use duramen_model::{FIRST_TOPIC, GroupId, NodeId, Offset};
+use duramen_ops::settings::ByteSize;
 use duramen_sim::simulate;
 use std::time::Duration;
 
@@ -75,10 +75,7 @@ fn a_record_at_an_isolated_leader_is_neither_acknowledged_nor_read() {
         let kept = append(&cluster, "kept");
         cluster.isolate(old);
         let record = |value: &str| {
-            duramen::model::Record::of_value(
-                value.as_bytes().to_vec(),
-                duramen::model::Timestamp(0),
-            )
+            duramen_model::Record::of_value(value.as_bytes().to_vec(), duramen_model::Timestamp(0))
         };
         // The old leader refuses it at once, or accepts it if it still believes that it leads.
         let lost = cluster.node(old).log().propose_records(vec![record("lost")]);

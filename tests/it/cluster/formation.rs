@@ -1,10 +1,10 @@
 // How nodes become a cluster, and how one leaves it or comes back.
 
 use super::{small, status};
-use duramen::model::{FIRST_TOPIC, NodeId};
 use duramen::testing::{Cluster, PATIENCE, block_on, until_async};
-use duramen::wire::pb::duramen::v1 as pb;
-use duramen::wire::pb::log::v1::Server;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::log::v1::Server;
+use duramen_model::{FIRST_TOPIC, NodeId};
 use duramen_sim::simulate;
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 
 use crate::frontends::kafka::Client;
 use crate::frontends::kafka_groups::metadata;
-use duramen::api::presence::Seen;
 use duramen::testing::{Cluster, block_on};
+use duramen_api::presence::Seen;
 use duramen_sim::simulate;
 use kafka_protocol::messages::ApiVersionsRequest;
 

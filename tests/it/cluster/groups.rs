@@ -1,14 +1,14 @@
 // Consumer groups in a cluster: any node is asked, one coordinates.
 
-use duramen::model::Offset;
 use duramen::testing::{Cluster, PATIENCE, block_on, until_async, until_ok, until_ok_async};
-use duramen::wire::client::{ClusterClient, ClusterOptions, GroupEvent, GroupMember, Target};
-use duramen::wire::pb::duramen::v1::groups_client::GroupsClient;
-use duramen::wire::pb::duramen::v1::member_event::Event;
-use duramen::wire::pb::duramen::v1::member_request::{JoinAs, Request};
-use duramen::wire::pb::duramen::v1::{
+use duramen_client::wire::pb::duramen::v1::groups_client::GroupsClient;
+use duramen_client::wire::pb::duramen::v1::member_event::Event;
+use duramen_client::wire::pb::duramen::v1::member_request::{JoinAs, Request};
+use duramen_client::wire::pb::duramen::v1::{
     DeleteTopicRequest, GroupDescription, MemberRequest, PartitionPosition,
 };
+use duramen_client::{ClusterClient, ClusterOptions, GroupEvent, GroupMember, Target};
+use duramen_model::Offset;
 use duramen_services::groups::{PARTITIONS as OFFSETS_PARTITIONS, partition_of_group};
 use duramen_sim::simulate;
 use std::time::Duration;

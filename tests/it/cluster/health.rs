@@ -1,12 +1,12 @@
 // `duramen cluster health` and `finish-upgrade` while a cluster grows, and between versions.
 
 use crate::harness::binary::run;
-use duramen::cluster::{Command, NodeReport, PROTOCOL};
 use duramen::log::disk::sim::SimDisk;
-use duramen::model::NodeId;
 use duramen::testing::{Cluster, block_on, until};
-use duramen::wire::notes::add_notes;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::notes::add_notes;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_metadata::cluster::{Command, NodeReport, PROTOCOL};
+use duramen_model::NodeId;
 use duramen_sim::simulate;
 use serde_json::Value;
 

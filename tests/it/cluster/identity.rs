@@ -2,12 +2,12 @@
 
 use super::append;
 use crate::harness::Lines;
-use duramen::api::partition::PartitionApi;
-use duramen::model::{FIRST_TOPIC, SystemClock};
 use duramen::node::NodeError;
-use duramen::ops::logger::{LoggerHandle, start_on};
-use duramen::ops::settings::LogFormat;
 use duramen::testing::{Cluster, TestNode, block_on, until_async};
+use duramen_api::partition::PartitionApi;
+use duramen_model::{FIRST_TOPIC, SystemClock};
+use duramen_ops::logger::{LoggerHandle, start_on};
+use duramen_ops::settings::LogFormat;
 use duramen_sim::simulate;
 use slog::Logger;
 use std::fs;
@@ -22,7 +22,7 @@ fn log_of_lines() -> (Lines, Logger, LoggerHandle) {
 }
 
 fn with_causes(error: &NodeError) -> String {
-    duramen::model::with_causes(error)
+    duramen_model::with_causes(error)
 }
 
 fn until_logged(node: &TestNode, lines: &Lines, wanted: &str) {
@@ -213,8 +213,8 @@ fn a_directory_in_use_is_not_taken_over() {
 #[test]
 fn a_node_of_a_later_protocol_is_rejected_with_the_reason() {
     simulate(|| {
-        use duramen::api::control::{ControlError, NodeJoinRequest};
-        use duramen::cluster::{NodeReport, PROTOCOL};
+        use duramen_api::control::{ControlError, NodeJoinRequest};
+        use duramen_metadata::cluster::{NodeReport, PROTOCOL};
         let cluster = Cluster::start(1);
         let node = NodeReport {
             uuid: "later".into(),

@@ -1,10 +1,10 @@
 // An idle Raft group has no timer, so an event must wake it whenever it has work again.
 
-use duramen::api::conditions::NodeSelfReportedHealth;
-use duramen::api::partition::PartitionApi;
-use duramen::model::NodeId;
 use duramen::testing::{Cluster, block_on};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_api::conditions::NodeSelfReportedHealth;
+use duramen_api::partition::PartitionApi;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::NodeId;
 use duramen_sim::simulate;
 use futures_util::FutureExt;
 use std::time::Duration;

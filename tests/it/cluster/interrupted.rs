@@ -6,7 +6,7 @@ use crate::harness::free_addr;
 use crate::harness::kill::{can_kill, killed_at};
 use crate::harness::process::Process;
 use crate::harness::settle::until_settled;
-use duramen::model::NodeId;
+use duramen_model::NodeId;
 use duramen_sim::simulate;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;

@@ -4,13 +4,13 @@ use super::other_than;
 use crate::frontends::kafka::{Client, fetch};
 use crate::frontends::kafka_groups::{metadata, topic};
 use crate::frontends::kafka_transactions::Producer;
-use duramen::api::partition::PartitionApi;
 use duramen::log::batch::BatchBuilder;
-use duramen::model::{Record, Timestamp};
-use duramen::observe::MessageFault;
-use duramen::observe::metrics::Snapshot;
 use duramen::testing::{Cluster, block_on};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_api::partition::PartitionApi;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::{Record, Timestamp};
+use duramen_observe::MessageFault;
+use duramen_observe::metrics::Snapshot;
 use duramen_sim::simulate;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -125,7 +125,7 @@ fn a_transactions_first_batch_follows_its_coordinator() {
 fn new_partitions_wait_for_their_preferred_leader_if_it_starts_late() {
     simulate(|| {
         let cluster = Cluster::start(3);
-        let controller = cluster.leader_now(duramen::model::GroupId::CONTROLLER).unwrap();
+        let controller = cluster.leader_now(duramen_model::GroupId::CONTROLLER).unwrap();
         cluster.isolate(other_than(&cluster, controller));
         let name = TOPIC.into();
         let partitions = 6;

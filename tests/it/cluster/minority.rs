@@ -2,15 +2,13 @@
 
 use crate::frontends::kafka::Client;
 use crate::frontends::kafka_groups as kafka;
-use duramen::api::partition::PartitionApi;
-use duramen::model::Term;
 use duramen::testing::{Cluster, PATIENCE, TestNode, block_on};
-use duramen::wire::client::{
-    ClientError, ClusterClient, ClusterOptions, Partitioning, ProducerOptions,
-};
-use duramen::wire::pb::duramen::v1 as pb;
-use duramen::wire::pb::log::v1::GetServersRequest;
-use duramen::wire::pb::log::v1::log_client::LogClient;
+use duramen_api::partition::PartitionApi;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::log::v1::GetServersRequest;
+use duramen_client::wire::pb::log::v1::log_client::LogClient;
+use duramen_client::{ClientError, ClusterClient, ClusterOptions, Partitioning, ProducerOptions};
+use duramen_model::Term;
 use duramen_sim::simulate;
 use kafka_protocol::error::ResponseError as KafkaCode;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -202,7 +200,7 @@ fn a_consumer_of_librdkafka_is_given_a_replica_while_there_is_no_leader() {
         };
         let code = KafkaCode::LeaderNotAvailable.code();
         cluster.until("the survivor misses the others", |cluster| {
-            (2..=3).all(|id| !cluster.node(1).cluster().is_there(duramen::model::NodeId(id)))
+            (2..=3).all(|id| !cluster.node(1).cluster().is_there(duramen_model::NodeId(id)))
         });
         cluster.until("there is no leader", |_| describe("apache-kafka-java", false).0 == -1);
         let (_, epoch, error_code) = describe("apache-kafka-java", false);

@@ -34,11 +34,11 @@ mod small_segments;
 mod unequal_settings;
 mod zones;
 
-use duramen::api::partition::PartitionApi;
-use duramen::model::{Offset, Record, Timestamp};
 use duramen::testing::{Cluster, LoadPlan, block_on};
-use duramen::wire::client::Admin;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_api::partition::PartitionApi;
+use duramen_client::Admin;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::{Offset, Record, Timestamp};
 
 /// A load that leaves most of the machine to the nodes.
 fn small() -> LoadPlan {

@@ -1,9 +1,9 @@
 // An operator's moves and maintenance, on running nodes.
 
 use super::*;
-use duramen::cluster::Command;
-use duramen::model::{GroupId, NodeId};
 use duramen::testing::PATIENCE;
+use duramen_metadata::cluster::Command;
+use duramen_model::{GroupId, NodeId};
 use duramen_sim::simulate;
 
 fn until_move(cluster: &Cluster, what: &str, holds: impl Fn(Option<&pb::PartitionMove>) -> bool) {

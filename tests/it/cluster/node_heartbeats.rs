@@ -2,11 +2,11 @@
 // simulated.
 
 use super::leader_moves::peer_messages;
-use duramen::api::partition::PartitionApi;
-use duramen::model::{Record, Timestamp};
-use duramen::supervision::Fault;
 use duramen::testing::{Cluster, block_on};
+use duramen_api::partition::PartitionApi;
+use duramen_model::{Record, Timestamp};
 use duramen_sim::simulate;
+use duramen_supervision::Fault;
 use std::thread::sleep;
 use std::time::Duration;
 

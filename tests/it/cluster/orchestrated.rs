@@ -3,9 +3,9 @@
 use super::{small, status};
 use crate::harness::binary::{Binary, http, run};
 use crate::harness::settle::until_settled;
-use duramen::model::NodeId;
 use duramen::testing::{Cluster, block_on, until};
-use duramen::wire::pb::duramen::v1::RemoveNodeRequest;
+use duramen_client::wire::pb::duramen::v1::RemoveNodeRequest;
+use duramen_model::NodeId;
 use duramen_sim::simulate;
 use std::fs;
 

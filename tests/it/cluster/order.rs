@@ -4,8 +4,8 @@ use crate::harness::binary::{Binary, EXE, run};
 use crate::harness::cluster::BinaryCluster;
 use crate::harness::process::Process;
 use duramen::testing::{block_on, until};
-use duramen::wire::client::{Client, ClientOptions};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Client, ClientOptions};
 use std::fs::File;
 use std::process::Command;
 

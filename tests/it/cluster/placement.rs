@@ -1,9 +1,9 @@
 // Placement follows what the nodes report about themselves.
 
-use duramen::api::partition::PartitionApi;
-use duramen::model::{NodeId, Record, Timestamp};
 use duramen::testing::{Cluster, block_on};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_api::partition::PartitionApi;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::{NodeId, Record, Timestamp};
 use duramen_sim::simulate;
 
 fn replicas_on(cluster: &Cluster, node: u32, topic: &str) -> usize {

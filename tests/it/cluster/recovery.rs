@@ -2,12 +2,12 @@
 
 use super::moves::limit_copies;
 use crate::harness::binary::run;
-use duramen::api::partition::PartitionApi;
-use duramen::cluster::recovery::OFFSET_MARGIN;
-use duramen::cluster::{Command, TopicSettings};
-use duramen::model::{NodeId, Offset, Record, Timestamp, TopicName};
 use duramen::testing::{Cluster, block_on, until_ok};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_api::partition::PartitionApi;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_metadata::cluster::recovery::OFFSET_MARGIN;
+use duramen_metadata::cluster::{Command, TopicSettings};
+use duramen_model::{NodeId, Offset, Record, Timestamp, TopicName};
 use duramen_sim::simulate;
 use serde_json::Value;
 use std::os::unix::fs::FileExt;

@@ -1,11 +1,11 @@
 // A node that comes back with less than it had acknowledged.
 
 use super::{append, status};
-use duramen::api::partition::{PartitionApi, PartitionState};
 use duramen::log::disk::sim::{CrashMode, SimDisk};
-use duramen::model::{Durability, GroupId, NodeId};
 use duramen::testing::{Cluster, TestNode, block_on};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_api::partition::{PartitionApi, PartitionState};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::{Durability, GroupId, NodeId};
 use duramen_sim::simulate;
 
 /// Returns nodes 1 and 2, and node 3, which has restarted without its last record of the topic `log`.

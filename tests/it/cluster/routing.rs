@@ -2,12 +2,12 @@
 
 use super::{append, other_than};
 use crate::harness::binary::run;
-use duramen::api::partition::PartitionApi;
-use duramen::model::{FIRST_TOPIC, Offset};
 use duramen::testing::{Cluster, block_on};
-use duramen::wire::client::partition_of_key;
-use duramen::wire::pb::duramen::v1 as pb;
-use duramen::wire::pb::log::v1 as proglog;
+use duramen_api::partition::PartitionApi;
+use duramen_client::partition_of_key;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::log::v1 as proglog;
+use duramen_model::{FIRST_TOPIC, Offset};
 use duramen_sim::simulate;
 use tonic::Code;
 
@@ -74,7 +74,7 @@ fn a_follower_shows_only_committed_records() {
         // The leader reaches no other node, but still writes to its own log.
         cluster.isolate(leader);
         let record =
-            duramen::model::Record::of_value(b"alone".to_vec(), duramen::model::Timestamp(0));
+            duramen_model::Record::of_value(b"alone".to_vec(), duramen_model::Timestamp(0));
         let pending = cluster.node(leader).log().propose_records(vec![record]);
         for (_, node) in cluster.nodes() {
             node.until("it shows the first", |node| node.log().high_watermark() > first);

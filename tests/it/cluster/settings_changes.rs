@@ -3,11 +3,11 @@
 use crate::compaction::{alter, compact, keyed};
 use crate::frontends::kafka_settings::{Admin, SET};
 use duramen::actors::handle::PartitionHandle;
-use duramen::api::partition::{PartitionApi, ProduceError};
-use duramen::cluster::kafka_settings;
-use duramen::model::{Durability, Offset, Record, Term, Timestamp};
-use duramen::ops::settings::ByteSize;
 use duramen::testing::{Cluster, block_on, until};
+use duramen_api::partition::{PartitionApi, ProduceError};
+use duramen_metadata::cluster::kafka_settings;
+use duramen_model::{Durability, Offset, Record, Term, Timestamp};
+use duramen_ops::settings::ByteSize;
 use duramen_sim::simulate;
 use duramen_store::Store;
 use kafka_protocol::error::ResponseError as Code;

@@ -1,10 +1,10 @@
 // The controller's own log: it holds what the cluster knows of itself, and does not grow for ever.
 
 use super::other_than;
-use duramen::api::control::ControlError;
-use duramen::cluster::{Catalogue, Command, TopicSettings};
-use duramen::model::{GroupId, TopicName};
 use duramen::testing::{Cluster, block_on};
+use duramen_api::control::ControlError;
+use duramen_metadata::cluster::{Catalogue, Command, TopicSettings};
+use duramen_model::{GroupId, TopicName};
 use futures_util::future::join_all;
 
 /// How many commands run at the same time.

@@ -1,10 +1,10 @@
 // Entries on a topic whose segments are smaller than a batch may be.
 
-use duramen::api::partition::{PartitionApi, ProduceError};
-use duramen::model::{Record, Timestamp};
-use duramen::ops::settings::ByteSize;
 use duramen::testing::{Cluster, block_on};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_api::partition::{PartitionApi, ProduceError};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::{Record, Timestamp};
+use duramen_ops::settings::ByteSize;
 use duramen_sim::simulate;
 
 #[test]

@@ -1,12 +1,12 @@
 //! Settings that were lowered, or that differ between nodes.
 
-use duramen::api::partition::{PartitionApi, ProduceError};
 use duramen::log::batch::BatchBuilder;
-use duramen::model::{FIRST_TOPIC, Offset, Record, Timestamp};
-use duramen::ops::settings::{ByteSize, Settings};
 use duramen::testing::{Cluster, TestNode, block_on};
-use duramen::wire::client::{ClientOptions, Target};
+use duramen_api::partition::{PartitionApi, ProduceError};
+use duramen_client::{ClientOptions, Target};
 use duramen_commands::cluster::health_as_json;
+use duramen_model::{FIRST_TOPIC, Offset, Record, Timestamp};
+use duramen_ops::settings::{ByteSize, Settings};
 use duramen_sim::simulate;
 use futures_util::FutureExt;
 

@@ -1,9 +1,9 @@
 // The voters of running Raft groups while their replicas change, on six nodes in three zones.
 
 use super::*;
-use duramen::cluster::{Catalogue, Command, ReplicaState};
-use duramen::model::{GroupId, NodeId};
 use duramen::testing::PATIENCE;
+use duramen_metadata::cluster::{Catalogue, Command, ReplicaState};
+use duramen_model::{GroupId, NodeId};
 use duramen_sim::simulate;
 use std::time::Duration;
 

@@ -2,10 +2,10 @@
 
 use super::*;
 use crate::harness::inspect::{activity, explain_partition, restarted_actors};
-use duramen::api::compaction::{CompactionState, CompactionStatus};
-use duramen::observe::MessageFault;
-use duramen::supervision::{Fault, State};
+use duramen_api::compaction::{CompactionState, CompactionStatus};
+use duramen_observe::MessageFault;
 use duramen_sim::simulate;
+use duramen_supervision::{Fault, State};
 use std::time::Duration;
 
 const COMPACTOR: &str = "node/compactor";

@@ -3,11 +3,11 @@
 use super::*;
 use crate::frontends::kafka_settings::Admin as KafkaAdmin;
 use crate::harness::binary::run;
-use duramen::api::compaction::CompactionState;
-use duramen::api::partition::ReadError;
-use duramen::cluster::Command;
 use duramen::log::disk::SimDisk;
-use duramen::model::TopicName;
+use duramen_api::compaction::CompactionState;
+use duramen_api::partition::ReadError;
+use duramen_metadata::cluster::Command;
+use duramen_model::TopicName;
 use kafka_protocol::error::ResponseError as Code;
 use std::path::PathBuf;
 
@@ -163,7 +163,7 @@ fn a_compacted_file_beyond_retention_bytes_stays_while_it_has_all_records() {
         try_create(&node, 1, "cleanup=compact,delete").unwrap();
         write_keys(&node, 200, &"x".repeat(1000));
         alter(&node, "retention_bytes=100KiB").unwrap();
-        node.await_message("node/partitions/t/0/raft", "Tended", duramen::observe::Outcome::Done);
+        node.await_message("node/partitions/t/0/raft", "Tended", duramen_observe::Outcome::Done);
         // Each request ends with a round of retention. In the first, the log still has the segment that the file
         // covers.
         for _ in 0..2 {

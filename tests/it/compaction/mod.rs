@@ -4,11 +4,11 @@ mod actor;
 mod alone;
 mod replicas;
 
-use duramen::api::partition::PartitionApi;
-use duramen::model::{Offset, Record, Timestamp};
 use duramen::testing::{TestNode, block_on};
-use duramen::wire::client::{Admin, Client, ClientOptions};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_api::partition::PartitionApi;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Admin, Client, ClientOptions};
+use duramen_model::{Offset, Record, Timestamp};
 use std::collections::BTreeMap;
 
 const TOPIC: &str = "t";

@@ -2,17 +2,17 @@
 //! and echoed with its offset once it is stored.
 
 use crate::harness::{self, binary::http, on_a_system, silent};
-use duramen::access::Action;
-use duramen::api::partition::PartitionApi;
-use duramen::api::topics::LocalOrRemotePartition;
-use duramen::model::Record;
-use duramen::net::authenticator::Credentials;
-use duramen::net::counted::with_byte_counts;
-use duramen::net::drain::GracefulShutdownSignal;
-use duramen::net::listener::AcceptedConnection;
 use duramen::node::{Node, Surroundings};
-use duramen::observe::metrics::{Outcome, Protocol};
 use duramen::ports::{BoundFrontendPort, FrontendPortDefinition, NodeBackend};
+use duramen_api::partition::PartitionApi;
+use duramen_api::topics::LocalOrRemotePartition;
+use duramen_frontends::net::authenticator::Credentials;
+use duramen_frontends::net::counted::with_byte_counts;
+use duramen_frontends::net::drain::GracefulShutdownSignal;
+use duramen_frontends::net::listener::AcceptedConnection;
+use duramen_metadata::access::Action;
+use duramen_model::Record;
+use duramen_observe::metrics::{Outcome, Protocol};
 use std::io;
 use std::net::TcpListener;
 use std::sync::Arc;

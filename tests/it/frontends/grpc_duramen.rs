@@ -5,12 +5,12 @@ use super::memory::fake_batch;
 use super::raw_http2;
 use super::server::{NOW_MS, Server};
 use bytes::Bytes;
-use duramen::api::partition::{PartitionState, ProduceError, ReadError};
-use duramen::frontends::grpc::RpcLimits;
-use duramen::observe::metrics::Outcome;
 use duramen::testing::until_async;
-use duramen::wire::pb::duramen::v1 as pb;
-use duramen::wire::pb::log::v1 as proglog;
+use duramen_api::partition::{PartitionState, ProduceError, ReadError};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::log::v1 as proglog;
+use duramen_frontends::grpc::RpcLimits;
+use duramen_observe::metrics::Outcome;
 use pb::fetch_request::Position;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -296,7 +296,7 @@ async fn a_log_that_cannot_be_read_yet_is_unavailable_and_not_empty() {
     server.partition.is_unreadable(ReadError::Unavailable { message, retry_after });
     let mut client = server.duramen().await;
     let mut proglog = server.proglog().await;
-    let asked = duramen::wire::pb::log::v1::ConsumeRequest { offset: 0 };
+    let asked = duramen_client::wire::pb::log::v1::ConsumeRequest { offset: 0 };
     let refused = [
         client.fetch(fetch(Position::Start(true))).await.map(|_| ()),
         client.fetch(fetch(Position::Offset(7))).await.map(|_| ()),
@@ -319,7 +319,7 @@ async fn a_unary_produce_waits_no_longer_than_the_node_allows() {
     server.partition.hold();
     let status = server.duramen().await.produce_once(produce(1, &["x"])).await.unwrap_err();
     assert_eq!(status.code(), Code::DeadlineExceeded);
-    let request = duramen::wire::pb::log::v1::ProduceRequest { record: None };
+    let request = duramen_client::wire::pb::log::v1::ProduceRequest { record: None };
     let status = server.proglog().await.produce(request).await.unwrap_err();
     assert_eq!(status.code(), Code::DeadlineExceeded);
 }

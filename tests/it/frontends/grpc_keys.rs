@@ -2,11 +2,11 @@
 
 use super::server::Server;
 use bytes::Bytes;
-use duramen::api::partition::PartitionApi;
-use duramen::model::{Record, Timestamp};
-use duramen::wire::pb::duramen::v1::GetKeysRequest;
-use duramen::wire::pb::duramen::v1::keys_client::KeysClient;
+use duramen_api::partition::PartitionApi;
+use duramen_client::wire::pb::duramen::v1::GetKeysRequest;
+use duramen_client::wire::pb::duramen::v1::keys_client::KeysClient;
 use duramen_metadata::access::{Policies, PolicyState};
+use duramen_model::{Record, Timestamp};
 use tonic::Code;
 
 const KEY: &[u8] = b"k";

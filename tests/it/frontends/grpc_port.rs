@@ -2,10 +2,10 @@
 
 use super::limits::rpc_limits;
 use super::server::Server;
-use duramen::api::readiness::SubsystemReadiness;
-use duramen::frontends::grpc::RpcLimits;
 use duramen::testing::{PATIENCE, until_async};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_api::readiness::SubsystemReadiness;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::grpc::RpcLimits;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

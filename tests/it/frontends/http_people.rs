@@ -3,7 +3,7 @@
 
 use super::http_server::HttpServer;
 use super::limits::http_limits;
-use duramen::frontends::http::HttpLimits;
+use duramen_frontends::http::HttpLimits;
 
 fn get(headers: &str) -> Vec<u8> {
     format!("GET / HTTP/1.1\r\nhost: x\r\nconnection: close\r\n{headers}\r\n").into_bytes()

@@ -2,9 +2,9 @@
 
 use super::http_server::{HttpServer, read_answer};
 use super::limits::http_limits;
-use duramen::api::readiness::SubsystemReadiness;
-use duramen::frontends::http::HttpLimits;
 use duramen::testing::until_async;
+use duramen_api::readiness::SubsystemReadiness;
+use duramen_frontends::http::HttpLimits;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

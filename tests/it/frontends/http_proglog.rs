@@ -1,8 +1,8 @@
 //! proglog's HTTP interface (docs/extras/proglog.md), as curl uses it.
 
 use super::http_server::HttpServer;
-use duramen::api::partition::ProduceError;
-use duramen::observe::metrics::Outcome;
+use duramen_api::partition::ProduceError;
+use duramen_observe::metrics::Outcome;
 use std::time::Duration;
 
 #[tokio::test]

@@ -3,10 +3,10 @@
 use super::http_server::HttpServer;
 use super::limits::http_limits;
 use super::server::NOW_MS;
-use duramen::api::partition::{ProduceError, ReadError, SequenceFault};
-use duramen::frontends::http::HttpLimits;
-use duramen::model::Offset;
 use duramen::testing::until_async;
+use duramen_api::partition::{ProduceError, ReadError, SequenceFault};
+use duramen_frontends::http::HttpLimits;
+use duramen_model::Offset;
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;

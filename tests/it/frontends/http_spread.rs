@@ -2,8 +2,8 @@
 
 use super::http_server::HttpServer;
 use super::memory::MemoryPartition;
-use duramen::api::partition::ProduceError;
-use duramen::wire::client::partition_of_key;
+use duramen_api::partition::ProduceError;
+use duramen_client::partition_of_key;
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -7,19 +7,19 @@ use super::peer_nodes::{Controller, N1};
 use super::response_memory::{POOL_BYTES, RECORD_BYTES};
 use super::topics::MemoryTopics;
 use bytes::{Bytes, BytesMut};
-use duramen::api::groups::{
+use duramen::testing::{PATIENCE, until_async};
+use duramen_api::groups::{
     CallerPermissions, GroupError, GroupFuture, GroupRequest, GroupResponse, GroupsApi, ListedGroup,
 };
-use duramen::api::partition::{PartitionApi, ProduceError, SequenceFault};
-use duramen::frontends::backend::FrontendDependencies;
-use duramen::frontends::kafka::{KafkaFrontend, KafkaLimits};
-use duramen::model::{ManualClock, NodeId, Record, Timestamp};
-use duramen::net::drain::{GracefulShutdownSignal, GracefulShutdownTrigger};
-use duramen::net::quota::{ClientQuotaEnforcer, QuotaLimits};
-use duramen::net::response_memory::ResponseMemory;
-use duramen::observe::InvalidRequestLog;
-use duramen::testing::{PATIENCE, until_async};
+use duramen_api::partition::{PartitionApi, ProduceError, SequenceFault};
+use duramen_frontends::backend::FrontendDependencies;
+use duramen_frontends::kafka::{KafkaFrontend, KafkaLimits};
+use duramen_frontends::net::drain::{GracefulShutdownSignal, GracefulShutdownTrigger};
+use duramen_frontends::net::quota::{ClientQuotaEnforcer, QuotaLimits};
+use duramen_frontends::net::response_memory::ResponseMemory;
 use duramen_model::memory::MemoryPool;
+use duramen_model::{ManualClock, NodeId, Record, Timestamp};
+use duramen_observe::InvalidRequestLog;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};

@@ -1,9 +1,9 @@
 //! What Kafka's administrative requests do to a real node.
 
 use super::kafka::{Client, range, versions};
-use duramen::api::partition::PartitionApi;
-use duramen::model::Offset;
 use duramen::testing::{TestNode, block_on};
+use duramen_api::partition::PartitionApi;
+use duramen_model::Offset;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;

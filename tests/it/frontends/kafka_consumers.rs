@@ -145,7 +145,7 @@ fn tools_tell_the_two_types_of_group_apart() {
     assert_eq!([&*classic[0].group_state, &*classic[1].group_state], ["Dead", "Stable"]);
 
     let address = node.rpc_addr().to_string();
-    let native = block_on(duramen::wire::client::Client::connect(&address, Default::default()));
+    let native = block_on(duramen_client::Client::connect(&address, Default::default()));
     let native = block_on(native.unwrap().groups().describe("g")).unwrap();
     assert_eq!((&*native.group_type, &*native.partitions[0].member), ("consumer", "a"));
 }

@@ -5,10 +5,10 @@ use super::kafka_fetch::Consumer;
 use super::kafka_groups::{commit, group, member, position, topic};
 use super::kafka_transactions::{Producer, settled};
 use crate::harness::binary::{http, run};
-use duramen::api::partition::PartitionApi;
-use duramen::model::batch::BatchBuilder;
-use duramen::model::{Record, Timestamp};
 use duramen::testing::{Cluster, TestNode, block_on, until};
+use duramen_api::partition::PartitionApi;
+use duramen_model::batch::BatchBuilder;
+use duramen_model::{Record, Timestamp};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,

@@ -3,9 +3,9 @@
 use super::kafka::Client;
 use super::kafka_groups::{metadata, topic};
 use crate::telemetry::metrics::{scrape, sum};
-use duramen::api::partition::PartitionApi;
-use duramen::model::{Offset, Record, Timestamp};
 use duramen::testing::{Cluster, PATIENCE, TestNode, block_on, until};
+use duramen_api::partition::PartitionApi;
+use duramen_model::{Offset, Record, Timestamp};
 use duramen_sim::simulate;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;

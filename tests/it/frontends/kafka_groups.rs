@@ -1,9 +1,9 @@
 //! Requests of Kafka's consumers to a real node.
 
 use super::kafka::Client;
-use duramen::api::groups::consumer;
 use duramen::testing::{TestNode, block_on, until};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_api::groups::consumer;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -36,7 +36,7 @@ pub fn metadata(name: &str) -> MetadataRequest {
 
 /// Joins with a session that outlasts the test.
 pub fn join(name: &str, reads: &str) -> JoinGroupRequest {
-    let subscription = consumer::subscription(&[duramen::model::TopicName::new(reads).unwrap()]);
+    let subscription = consumer::subscription(&[duramen_model::TopicName::new(reads).unwrap()]);
     let protocol = JoinGroupRequestProtocol::default().with_name("range".into());
     JoinGroupRequest::default()
         .with_group_id(group(name))
@@ -48,7 +48,7 @@ pub fn join(name: &str, reads: &str) -> JoinGroupRequest {
 
 /// Assigns partition 0 to the member itself.
 pub fn sync(name: &str, member: &JoinGroupResponse, reads: &str) -> SyncGroupRequest {
-    let partitions = [(duramen::model::TopicName::new(reads).unwrap(), vec![0])];
+    let partitions = [(duramen_model::TopicName::new(reads).unwrap(), vec![0])];
     let assignment = SyncGroupRequestAssignment::default()
         .with_member_id(member.member_id.clone())
         .with_assignment(consumer::assignment(&partitions).0);

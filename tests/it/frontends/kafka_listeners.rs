@@ -3,8 +3,8 @@
 use super::kafka::{Client, versions};
 use super::kafka_groups::metadata;
 use crate::harness::binary::http;
-use duramen::ops::settings::Value;
 use duramen::testing::{Cluster, TestNode, block_on, until_ok};
+use duramen_ops::settings::Value;
 use kafka_protocol::messages::{DescribeClusterRequest, FindCoordinatorRequest};
 use std::net::SocketAddr;
 

@@ -2,12 +2,12 @@
 
 use super::kafka::{Client, fetch, range, versions};
 use super::kafka_groups::topic;
-use duramen::api::partition::PartitionApi;
-use duramen::cluster::Command;
-use duramen::model::{NodeId, Offset, TopicName};
-use duramen::ops::settings::{ByteSize, Settings};
 use duramen::testing::{Cluster, TestNode, block_on, until};
-use duramen::wire::client::Target;
+use duramen_api::partition::PartitionApi;
+use duramen_client::Target;
+use duramen_metadata::cluster::Command;
+use duramen_model::{NodeId, Offset, TopicName};
+use duramen_ops::settings::{ByteSize, Settings};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::*;
 

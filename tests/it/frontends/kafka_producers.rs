@@ -2,11 +2,11 @@
 
 use super::kafka::Client;
 use bytes::Bytes;
-use duramen::api::partition::PartitionApi;
 use duramen::log::batch::BatchBuilder;
-use duramen::model::{Record, Timestamp};
-use duramen::ops::settings::ByteSize;
 use duramen::testing::{TestNode, block_on};
+use duramen_api::partition::PartitionApi;
+use duramen_model::{Record, Timestamp};
+use duramen_ops::settings::ByteSize;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse, TopicName};

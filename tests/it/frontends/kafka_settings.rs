@@ -2,12 +2,12 @@
 
 use super::kafka::Client;
 use crate::harness::binary::run;
-use duramen::api::partition::{PartitionApi, ProduceError};
 use duramen::log::batch::BatchBuilder;
-use duramen::model::{Clock, Offset, Record, SystemClock, Timestamp};
-use duramen::ops::settings::{HostPort, Value};
 use duramen::testing::free_port;
 use duramen::testing::{Cluster, TestNode, block_on, until};
+use duramen_api::partition::{PartitionApi, ProduceError};
+use duramen_model::{Clock, Offset, Record, SystemClock, Timestamp};
+use duramen_ops::settings::{HostPort, Value};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;

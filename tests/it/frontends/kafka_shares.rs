@@ -6,10 +6,10 @@ use super::kafka_groups::{group, metadata, topic};
 use crate::harness::binary::http;
 use crate::partition_transactions::{begin, end};
 use crate::schemas::printed;
-use duramen::api::partition::PartitionApi;
-use duramen::model::{Clock, Record, SystemClock, Timestamp};
-use duramen::ops::settings::ByteSize;
 use duramen::testing::{Cluster, TestNode, block_on, until};
+use duramen_api::partition::PartitionApi;
+use duramen_model::{Clock, Record, SystemClock, Timestamp};
+use duramen_ops::settings::ByteSize;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::share_fetch_request::{
     AcknowledgementBatch, FetchPartition, FetchTopic,

@@ -3,11 +3,11 @@
 use super::kafka::{Client, versions};
 use super::kafka_groups::{group, topic};
 use crate::harness::binary::run;
-use duramen::api::partition::PartitionApi;
 use duramen::log::batch::BatchBuilder;
-use duramen::model::{Offset, Record, Timestamp};
 use duramen::testing::{Cluster, TestNode, block_on, until, until_ok};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_api::partition::PartitionApi;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::{Offset, Record, Timestamp};
 use duramen_sim::simulate;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::*;

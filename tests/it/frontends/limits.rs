@@ -1,10 +1,10 @@
 //! The limits of a node with the default settings, for a front end without a node.
 
-use duramen::frontends::grpc::RpcLimits;
-use duramen::frontends::http::HttpLimits;
-use duramen::frontends::kafka::KafkaLimits;
-use duramen::ops::settings::Settings;
 use duramen::ports::port_limits;
+use duramen_frontends::grpc::RpcLimits;
+use duramen_frontends::http::HttpLimits;
+use duramen_frontends::kafka::KafkaLimits;
+use duramen_ops::settings::Settings;
 
 pub fn rpc_limits() -> RpcLimits {
     port_limits::rpc(&Settings::default())

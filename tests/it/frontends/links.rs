@@ -3,12 +3,10 @@
 use super::limits::rpc_limits;
 use super::server::Server;
 use crate::harness::{PATIENCE, one_record};
-use duramen::frontends::grpc::RpcLimits;
-use duramen::frontends::peers::connection_pool::{
-    ON_OWN_BEHALF, PeerCallError, PeerConnectionPool,
-};
-use duramen::wire::pb::duramen::v1 as pb;
-use duramen::wire::peer::PeerProof;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::peer::PeerProof;
+use duramen_frontends::grpc::RpcLimits;
+use duramen_frontends::peers::connection_pool::{ON_OWN_BEHALF, PeerCallError, PeerConnectionPool};
 use pb::log_client::LogClient;
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,14 +1,14 @@
 //! A partition in memory. It keeps the contract of `PartitionApi`, and fails or waits when a test says so.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use duramen::api::current_topic::FreshOrStaleTopicMetadata;
-use duramen::api::keys::KeyValueRequestError;
-use duramen::api::partition::{
+use duramen_api::current_topic::FreshOrStaleTopicMetadata;
+use duramen_api::keys::KeyValueRequestError;
+use duramen_api::partition::{
     Ack, AckSender, Chunk, PartitionApi, PartitionState, PartitionStatus, PendingAck, ProduceError,
     ReadError, ReplicaRole,
 };
-use duramen::api::readers::{Reader, Readers};
-use duramen::model::{Clock, Durability, ManualClock, Offset, Record, ReplicaId, Term, Timestamp};
+use duramen_api::readers::{Reader, Readers};
+use duramen_model::{Clock, Durability, ManualClock, Offset, Record, ReplicaId, Term, Timestamp};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};

@@ -3,7 +3,7 @@
 use super::peer_nodes::*;
 use duramen::actors::replicator::ReplicatorOptions;
 use duramen::testing::until_async;
-use duramen::wire::http2_settings::announces_entries;
+use duramen_client::wire::http2_settings::announces_entries;
 use duramen_sim::simulate;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, copy, copy_bidirectional};

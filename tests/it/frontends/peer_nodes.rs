@@ -8,30 +8,30 @@ use duramen::actors::groups::Undelivered;
 use duramen::actors::replicator::{
     PeerEvents, PeerMessageInbox, Peers, PeersParts, ReplicatorOptions,
 };
-use duramen::api::addresses::{Addresses, LocalIdentity};
-use duramen::api::control::{
+use duramen::node::peers::spawn_replicators;
+use duramen::partition::peers::{Outgoing, PeerPost};
+use duramen::testing::{PATIENCE, until_async};
+use duramen_api::addresses::{Addresses, LocalIdentity};
+use duramen_api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
 };
-use duramen::api::end_offsets::{EndOffsetsApi, EndOffsetsFuture};
-use duramen::api::groups::TopicPartition;
-use duramen::api::leadership::Leadership;
-use duramen::api::presence::PresenceBoard;
-use duramen::cluster::{
+use duramen_api::end_offsets::{EndOffsetsApi, EndOffsetsFuture};
+use duramen_api::groups::TopicPartition;
+use duramen_api::leadership::Leadership;
+use duramen_api::presence::PresenceBoard;
+use duramen_frontends::grpc::{PeerService, PeerServiceDeps, RpcLimits};
+use duramen_metadata::cluster::{
     Catalogue, Command, Node, NodeState, OnBehalf, Outcome, Rejection, RejectionKind,
 };
-use duramen::frontends::grpc::{PeerService, PeerServiceDeps, RpcLimits};
-use duramen::model::{
+use duramen_model::{
     CommitNotice, GroupId, NodeId, Offset, PeerEntry, PeerKind, PeerMessage, PeerPayload,
     RaftIndex, ReplicaId, SystemClock, Term, TopicId,
 };
-use duramen::node::peers::spawn_replicators;
-use duramen::observe::metrics::Snapshot;
-use duramen::observe::{Hub, HubLimits};
-use duramen::partition::peers::{Outgoing, PeerPost};
-use duramen::supervision::{
+use duramen_observe::metrics::Snapshot;
+use duramen_observe::{Hub, HubLimits};
+use duramen_supervision::{
     ActorThread, Environment, Exhausted, Strategy, Supervisor, SupervisorSpec, TreeHandle,
 };
-use duramen::testing::{PATIENCE, until_async};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::net::{SocketAddr, TcpListener};

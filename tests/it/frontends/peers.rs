@@ -5,26 +5,26 @@ use super::limits::rpc_limits;
 use super::peer_nodes::*;
 use bytes::Bytes;
 use duramen::actors::replicator::{OutboxLimits, ReplicatorOptions};
-use duramen::api::addresses::{Addresses, LocalIdentity, MemberState, NodeLocation};
-use duramen::api::control::ControlApi;
-use duramen::api::presence::{PresenceBoard, Present, Seen};
-use duramen::cluster::NodeState;
-use duramen::frontends::grpc::RpcLimits;
 use duramen::log::batch::BatchBuilder;
 use duramen::log::disk::RealDisk;
 use duramen::log::{Entry, EntryPayload, Log, LogOptions};
-use duramen::model::{
+use duramen::partition::peers::{Outgoing, PeerPost};
+use duramen::raft::Membership;
+use duramen::testing::{PATIENCE, until_async};
+use duramen_api::addresses::{Addresses, LocalIdentity, MemberState, NodeLocation};
+use duramen_api::control::ControlApi;
+use duramen_api::presence::{PresenceBoard, Present, Seen};
+use duramen_client::ClientError;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::peer::{PeerClient, PeerRequestRejection};
+use duramen_frontends::grpc::RpcLimits;
+use duramen_metadata::cluster::NodeState;
+use duramen_model::{
     CommitNotice, GroupId, PeerEntry, PeerKind, PeerMessage, PeerPayload, RaftIndex, Record,
     ReplicaId, SystemClock, Term, Timestamp,
 };
-use duramen::partition::peers::{Outgoing, PeerPost};
-use duramen::raft::Membership;
-use duramen::supervision::Fault;
-use duramen::testing::{PATIENCE, until_async};
-use duramen::wire::client::ClientError;
-use duramen::wire::pb::duramen::v1 as pb;
-use duramen::wire::peer::{PeerClient, PeerRequestRejection};
 use duramen_sim::simulate;
+use duramen_supervision::Fault;
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -199,7 +199,8 @@ fn introduction() -> pb::Introduction {
 async fn introduce(
     address: SocketAddr,
     introduction: pb::Introduction,
-) -> Result<(mpsc::Sender<pb::PeerFrame>, duramen::wire::peer::FrameAckStream), ClientError> {
+) -> Result<(mpsc::Sender<pb::PeerFrame>, duramen_client::wire::peer::FrameAckStream), ClientError>
+{
     let mut client = PeerClient::connect(&address.to_string(), PATIENCE, None).await.unwrap();
     let (frames, receiver) = mpsc::channel(1);
     client.exchange(introduction, receiver).await.map(|notices| (frames, notices))

@@ -2,11 +2,11 @@
 
 use super::http_server::HttpServer;
 use super::server::Server;
-use duramen::model::ManualClock;
-use duramen::net::quota::{ClientQuotaEnforcer, QuotaLimits};
-use duramen::observe::metrics::{Protocol, Snapshot};
-use duramen::wire::pb::duramen::v1 as pb;
-use duramen::wire::pb::log::v1 as proglog;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::log::v1 as proglog;
+use duramen_frontends::net::quota::{ClientQuotaEnforcer, QuotaLimits};
+use duramen_model::ManualClock;
+use duramen_observe::metrics::{Protocol, Snapshot};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_stream::StreamExt;
@@ -67,7 +67,7 @@ async fn a_grpc_client_over_its_quota_is_rejected_until_its_retry_time() {
     let errors: Vec<_> = errors.iter().map(|error| (error.code, error.retry_after_ms)).collect();
     assert_eq!(errors, [(8, 1000), (8, 1000)], "the stream goes on, as after any other refusal");
     assert_eq!(server.partition.proposals(), 1, "none of them reached the partition");
-    assert!(counted(&quotas, &duramen::frontends::grpc::PROTOCOL, "requests"));
+    assert!(counted(&quotas, &duramen_frontends::grpc::PROTOCOL, "requests"));
 
     // The node that a client asked has counted the request already.
     let mut forwarded = Request::new(stream());
@@ -119,7 +119,7 @@ async fn an_http_client_over_its_quota_gets_429_and_the_time_to_retry() {
         }
     }
     assert_eq!(server.partition.proposals(), 1);
-    assert!(counted(&quotas, &duramen::frontends::http::PROTOCOL, "requests"));
+    assert!(counted(&quotas, &duramen_frontends::http::PROTOCOL, "requests"));
     clock.advance(SECOND);
     assert_eq!(server.send("GET", records, "").await.status, 200);
 }

@@ -2,7 +2,7 @@
 
 use super::limits::rpc_limits;
 use super::server::Server;
-use duramen::frontends::grpc::RpcLimits;
+use duramen_frontends::grpc::RpcLimits;
 use std::collections::BTreeSet;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

@@ -3,11 +3,11 @@
 use super::http_server::HttpServer;
 use super::limits::{http_limits, rpc_limits};
 use super::server::Server;
-use duramen::frontends::grpc::RpcLimits;
-use duramen::frontends::http::HttpLimits;
-use duramen::net::response_memory::ResponseMemory;
 use duramen::testing::until_async;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::grpc::RpcLimits;
+use duramen_frontends::http::HttpLimits;
+use duramen_frontends::net::response_memory::ResponseMemory;
 use duramen_model::memory::MemoryPool;
 use std::time::Duration;
 use tonic::transport::Endpoint;

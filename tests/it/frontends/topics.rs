@@ -1,16 +1,16 @@
 //! Topics in memory: the test decides which partitions are on this node, and who leads them.
 
 use super::memory::MemoryPartition;
-use duramen::api::compaction::CompactionStatus;
-use duramen::api::conditions::NodeSelfReportedHealth;
-use duramen::api::control::Answering;
-use duramen::api::keys::KeyValueTopicMetadata;
-use duramen::api::partition::{LeaderHint, Partition, PartitionApi, PartitionStatus};
-use duramen::api::topics::{
+use duramen_api::compaction::CompactionStatus;
+use duramen_api::conditions::NodeSelfReportedHealth;
+use duramen_api::control::Answering;
+use duramen_api::keys::KeyValueTopicMetadata;
+use duramen_api::partition::{LeaderHint, Partition, PartitionApi, PartitionStatus};
+use duramen_api::topics::{
     ClusterTopology, LocalOrRemotePartition, NodeEndpoint, PartitionLeaderAndReplicas,
     RemotePartitionLocation, TopicError, TopicView, TopicsApi,
 };
-use duramen::model::{NodeId, Offset, ReplicaId, Term, TopicName};
+use duramen_model::{NodeId, Offset, ReplicaId, Term, TopicName};
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,7 +1,7 @@
 //! A bucket on loopback, which misbehaves as a test says. It checks no signature.
 
 use bytes::Bytes;
-use duramen::model::Timestamp;
+use duramen_model::Timestamp;
 use duramen_store::{Location, Patience, Store, StoreOptions};
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Read, Write};

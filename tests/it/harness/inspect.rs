@@ -1,8 +1,8 @@
 //! What `duramen ps` and `duramen explain` get from a node in the test's process.
 
 use duramen::testing::{TestNode, block_on};
-use duramen::wire::client::{Client, ClientOptions};
-use duramen::wire::pb::duramen::v1::explain_request::Subject;
+use duramen_client::wire::pb::duramen::v1::explain_request::Subject;
+use duramen_client::{Client, ClientOptions};
 
 fn connect(node: &TestNode) -> Client {
     block_on(Client::connect(&node.rpc_addr().to_string(), ClientOptions::default())).unwrap()

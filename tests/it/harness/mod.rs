@@ -18,9 +18,9 @@ pub mod slow_link;
 pub use duramen::testing::PATIENCE;
 
 use duramen::node::Node;
-use duramen::ops::settings::Settings;
-use duramen::wire::pb::duramen::v1::log_client::LogClient;
-use duramen::wire::pb::duramen::v1::{ProduceRequest, Record};
+use duramen_client::wire::pb::duramen::v1::log_client::LogClient;
+use duramen_client::wire::pb::duramen::v1::{ProduceRequest, Record};
+use duramen_ops::settings::Settings;
 use slog::{Logger, o};
 use std::io::Write;
 use std::path::Path;

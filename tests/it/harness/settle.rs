@@ -1,10 +1,10 @@
 //! Waits for what tests assume of nodes in other processes, and what a node lacks for a moment after it is ready.
 
-use duramen::cluster::PROTOCOL;
-use duramen::ops::settings::SettingSources;
 use duramen::testing::until_ok;
-use duramen::wire::client::{Client, ClientError, ClientOptions};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Client, ClientError, ClientOptions};
+use duramen_metadata::cluster::PROTOCOL;
+use duramen_ops::settings::SettingSources;
 use std::path::Path;
 use std::process::Command;
 use tonic::Code;

@@ -1,9 +1,9 @@
 // Which ports a node opens, what they allow without authentication, and which files it opens.
 
 use crate::harness::binary::{Binary, EXE, run, serve};
-use duramen::ops::settings::fields::FIELDS;
 use duramen::testing::free_port;
 use duramen::testing::until;
+use duramen_ops::settings::fields::FIELDS;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{Read, Write};

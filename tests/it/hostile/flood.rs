@@ -4,7 +4,7 @@
 use super::{Unread, framed, metric, resident, start};
 use crate::harness::binary::{Binary, run};
 use duramen::testing::until;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::panic::AssertUnwindSafe;

@@ -4,12 +4,12 @@
 use super::{metric, start};
 use crate::harness::Lines;
 use crate::harness::binary::{Binary, EXE, http, run};
-use duramen::model::SystemClock;
-use duramen::ops::logger::start_on;
-use duramen::ops::settings::LogFormat;
 use duramen::testing::{block_on, until};
-use duramen::wire::pb::duramen::v1 as pb;
-use duramen::wire::pb::duramen::v1::log_client::LogClient;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1::log_client::LogClient;
+use duramen_model::SystemClock;
+use duramen_ops::logger::start_on;
+use duramen_ops::settings::LogFormat;
 use serde_json::Value;
 use std::fs::File;
 use std::io::{Read, Write};

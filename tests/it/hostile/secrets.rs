@@ -8,14 +8,14 @@ use crate::telemetry::collector::Collector;
 use crate::tls::{Pki, issued};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
-use duramen::access::{RequiredTokenClaims, TokenKeys};
-use duramen::guards::tls::{ClientTls, TlsFiles};
-use duramen::model::SystemClock;
-use duramen::ops::logger::start_on;
-use duramen::ops::settings::{LogFormat, Settings, fields};
-use duramen::supervision::Fault;
 use duramen::testing::{TestNode, block_on, until};
-use duramen::wire::client::Bearer;
+use duramen_client::Bearer;
+use duramen_guards::tls::{ClientTls, TlsFiles};
+use duramen_metadata::access::{RequiredTokenClaims, TokenKeys};
+use duramen_model::SystemClock;
+use duramen_ops::logger::start_on;
+use duramen_ops::settings::{LogFormat, Settings, fields};
+use duramen_supervision::Fault;
 use rustls::pki_types::ServerName;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -570,7 +570,7 @@ fn crashes_of_all_parts_and_the_debug_forms_of_settings_hold_no_secret() {
     // The type that signs tokens has no `Debug`.
     outputs.add("Debug of keys", format!("{keys:?}"));
     outputs.add("Debug of what is issued", format!("{:?}", secrets.pki.ca));
-    let request = duramen::wire::pb::duramen::v1::SetUserRequest {
+    let request = duramen_client::wire::pb::duramen::v1::SetUserRequest {
         name: "a".into(),
         password: PASSWORD.into(),
     };

@@ -109,7 +109,7 @@ fn any_node_finds_keys_of_partitions_that_it_does_not_have() {
             batch.push(&record(&key.to_string(), Some("v"), 1)).unwrap();
             batch.finish().unwrap().into_bytes()
         };
-        let target = duramen::wire::client::Target { topic: TOPIC.into(), partition: key % 6 };
+        let target = duramen_client::Target { topic: TOPIC.into(), partition: key % 6 };
         cluster.until("the key is stored", |cluster| {
             block_on(cluster.client(1).produce_once(&target, batch())).is_ok()
         });
@@ -160,14 +160,14 @@ fn the_only_replica_of_a_deleted_table_serves_only_stale_reads() {
             !cluster.node(other).cluster().control.catalogue().topics.contains_key(TOPIC)
         });
 
-        let linearizable = duramen::wire::client::FetchOptions {
-            consistency: duramen::wire::client::Consistency::Linearizable,
-            position: duramen::wire::client::Position::Start,
+        let linearizable = duramen_client::FetchOptions {
+            consistency: duramen_client::Consistency::Linearizable,
+            position: duramen_client::Position::Start,
             chunk_bytes_max: 0,
             records_max: None,
             follow: false,
         };
-        let target = duramen::wire::client::Target::topic(TOPIC);
+        let target = duramen_client::Target::topic(TOPIC);
         let errors = [
             read_once(&client, "k", false).err(),
             put_once(&client, "new key").err(),

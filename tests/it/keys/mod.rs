@@ -7,15 +7,15 @@ mod table;
 
 use bytes::Bytes;
 use duramen::actors::handle::PartitionHandle;
-use duramen::api::partition::PartitionApi;
 use duramen::log::batch::BatchBuilder;
-use duramen::model::{Record, Timestamp};
 use duramen::testing::{PATIENCE, TestNode, block_on};
-use duramen::wire::client::{
+use duramen_api::partition::PartitionApi;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{
     Client, ClientError, ClientOptions, ClusterClient, ClusterOptions, Condition, TopicKeys,
     Written,
 };
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_model::{Record, Timestamp};
 
 const TOPIC: &str = "t";
 pub const TABLE: &str = "cleanup=compact key_index=true delete.retention.ms=0";

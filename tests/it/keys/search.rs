@@ -3,7 +3,7 @@
 use super::*;
 use crate::compaction::compact;
 use crate::partition_transactions::end;
-use duramen::wire::client::{Consistency, FetchFilter, FetchOptions, Position, Target};
+use duramen_client::{Consistency, FetchFilter, FetchOptions, Position, Target};
 
 #[test]
 fn a_key_is_found_in_whichever_partition_has_it() {

@@ -5,10 +5,10 @@ use crate::compaction::{alter, compact};
 use crate::harness::binary::{http, run};
 use crate::partition_transactions::end;
 use Condition::{Absent, Always, Present, Version};
-use duramen::api::partition::FaultKind;
-use duramen::model::{Offset, partition_of_key};
-use duramen::ops::settings::ByteSize;
 use duramen::partition::table::IndexState;
+use duramen_api::partition::FaultKind;
+use duramen_model::{Offset, partition_of_key};
+use duramen_ops::settings::ByteSize;
 
 fn until_index(node: &TestNode, topic: &str, holds: impl Fn(&IndexState) -> bool) {
     node.until("the index has that state", |node| {
@@ -98,7 +98,7 @@ fn a_condition_waits_for_the_transaction_that_has_written_its_key() {
         let beside = put(&table, "beside", "1", Always).unwrap();
         assert!(put(&table, "beside", "2", Version(beside)).is_ok());
         let recorder = node.recorder("t/0/raft");
-        let is_judged = |it: &&duramen::observe::Entry| it.message == "ProposeIf";
+        let is_judged = |it: &&duramen_observe::Entry| it.message == "ProposeIf";
         let judged =
             || recorder.ring().iter().filter(is_judged).filter(|it| it.answer.is_some()).count();
         let before = judged();
@@ -128,8 +128,8 @@ fn a_table_keeps_each_key_in_one_partition() {
             .to_string()
             .contains("cannot be added")
     );
-    let delete = duramen::cluster::Command::DeleteRecords {
-        name: duramen::model::TopicName::new(TOPIC).unwrap(),
+    let delete = duramen_metadata::cluster::Command::DeleteRecords {
+        name: duramen_model::TopicName::new(TOPIC).unwrap(),
         before: [(0, Offset(0))].into(),
     };
     assert!(
@@ -226,8 +226,8 @@ fn a_compacted_topic_becomes_a_table_without_its_deleted_records() {
         &node.partition(TOPIC, 0),
         ["deleted", "kept"].map(|key| record(key, Some("v"), 1)).into(),
     );
-    let delete = duramen::cluster::Command::DeleteRecords {
-        name: duramen::model::TopicName::new(TOPIC).unwrap(),
+    let delete = duramen_metadata::cluster::Command::DeleteRecords {
+        name: duramen_model::TopicName::new(TOPIC).unwrap(),
         before: [(0, Offset(1))].into(),
     };
     block_on(node.cluster().control.change(delete)).unwrap();

@@ -4,11 +4,11 @@ use super::*;
 use crate::frontends::kafka;
 use crate::harness::on_a_system;
 use crate::{holes, mirror};
-use duramen::api::partition::gap_start;
 use duramen::log::batch::BatchHeader;
-use duramen::model::{GroupId, Offset};
+use duramen_api::partition::gap_start;
 use duramen_metadata::cluster::ReplicaState;
 use duramen_metadata::cluster::recovery::OFFSET_MARGIN;
+use duramen_model::{GroupId, Offset};
 use std::time::Duration;
 
 /// The end of `log` before the recovery: an aborted record, its marker, and three records.

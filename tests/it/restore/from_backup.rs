@@ -135,7 +135,7 @@ fn a_restore_can_be_killed_at_each_step() {
     let store = Store::open(&location, &StoreOptions::default()).unwrap();
     is_safe_to_kill(&|path, on_progress| {
         let manifest = block_on(duramen::backup::open(&store, None)).unwrap();
-        let chosen = [duramen::model::TopicName::new("orders").unwrap()];
+        let chosen = [duramen_model::TopicName::new("orders").unwrap()];
         restore((&store, &runtime()), manifest, &chosen, path, on_progress)
     });
 }

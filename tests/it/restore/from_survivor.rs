@@ -2,8 +2,8 @@
 
 use super::*;
 use duramen::backup::restore::Survivor;
-use duramen::ops::settings::Settings;
 use duramen_metadata::cluster::recovery::OFFSET_MARGIN;
+use duramen_ops::settings::Settings;
 
 fn recover(old: &Path, new: &Path, flags: &str) -> (i32, String) {
     typed(&format!("recover {} --data-dir {} {flags}", old.display(), new.display()))

@@ -6,7 +6,7 @@ use crate::harness::binary::EXE;
 use crate::harness::bucket::{Bucket, Fault};
 use crate::harness::process::Process;
 use duramen::testing::{Cluster, TestNode, block_on, until, until_ok};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use std::process::{Command, Stdio};
 
 #[track_caller]

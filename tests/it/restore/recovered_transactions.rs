@@ -6,7 +6,7 @@ use crate::frontends::kafka_transactions::{
 };
 use crate::schemas::body;
 use duramen::testing::{Cluster, block_on, until_ok};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::recovery::OFFSET_MARGIN;
 use duramen_sim::simulate;
 use kafka_protocol::error::ResponseError as Code;

@@ -6,8 +6,8 @@ use crate::harness::binary::http;
 use crate::schemas::{ORDERS, fill, printed};
 use crate::tls::{Pki, options};
 use duramen::testing::{Cluster, TestNode, block_on, until, until_ok};
-use duramen::wire::client::Client;
-use duramen::wire::pb::duramen::v1::change_access_request::Change;
+use duramen_client::Client;
+use duramen_client::wire::pb::duramen::v1::change_access_request::Change;
 use serde_json::{Value, json};
 use std::rc::Rc;
 use tempfile::TempDir;
@@ -219,9 +219,9 @@ fn with_tls_and_access_control_an_admin_restores_schemas_at_any_node_and_readers
         ends(&subject, 0, "Order");
     }
     let client = block_on(Client::connect(&address(2), options(&reader))).unwrap();
-    let request = duramen::wire::pb::duramen::v1::SchemaRequest {
+    let request = duramen_client::wire::pb::duramen::v1::SchemaRequest {
         method: "POST".into(),
-        target: duramen::api::schemas::RESTORE_PATH.into(),
+        target: duramen_api::schemas::RESTORE_PATH.into(),
         body: "{}".into(),
     };
     let denied = block_on(client.schemas(request)).unwrap_err();

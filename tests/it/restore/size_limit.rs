@@ -2,9 +2,9 @@
 
 use super::{ask, cluster_from, ends, typed};
 use crate::harness::binary::run;
-use duramen::api::partition::PartitionApi;
-use duramen::observe::Outcome;
 use duramen::testing::{Cluster, TestNode};
+use duramen_api::partition::PartitionApi;
+use duramen_observe::Outcome;
 
 const RECORDS: usize = 200;
 const NOTE: &str = "is over its retention_bytes (100.00 KiB)";

@@ -2,12 +2,12 @@
 
 use crate::harness::binary::{Binary, http, run};
 use crate::harness::{on_a_system, settings, silent};
-use duramen::api::partition::{PartitionApi, PartitionState, ProduceError};
-use duramen::model::{Record, Timestamp};
 use duramen::node::Node;
-use duramen::observe::metrics::catalogue::{CATALOGUE, Family, Kind};
-use duramen::supervision::{ActorPath, Fault};
 use duramen::testing::until_async;
+use duramen_api::partition::{PartitionApi, PartitionState, ProduceError};
+use duramen_model::{Record, Timestamp};
+use duramen_observe::metrics::catalogue::{CATALOGUE, Family, Kind};
+use duramen_supervision::{ActorPath, Fault};
 use prometheus_parse::{Scrape, Value};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::harness::inspect::{activity, explain_partition, restarted_actors};
-use duramen::observe::MessageFault;
-use duramen::supervision::{ExitReason, Fault, State};
+use duramen_observe::MessageFault;
 use duramen_sim::simulate;
+use duramen_supervision::{ExitReason, Fault, State};
 use std::time::Duration;
 
 const TIERING: &str = "node/tiering";

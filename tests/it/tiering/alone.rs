@@ -5,14 +5,14 @@ use crate::alerts::until_alert_fires;
 use crate::harness::binary::{http, run};
 use crate::harness::{on_a_system, settings, silent};
 use crate::telemetry::metrics::{scrape, sum};
-use duramen::api::producers::Marker;
 use duramen::log::batch::BatchBuilder;
 use duramen::log::cold::ColdFileEncoder;
-use duramen::model::TopicName;
 use duramen::node::{MirrorPlan, Node, Surroundings};
-use duramen::observe::alerts::kinds;
 use duramen::testing::until_async;
-use duramen::wire::client::Bearer;
+use duramen_api::producers::Marker;
+use duramen_client::Bearer;
+use duramen_model::TopicName;
+use duramen_observe::alerts::kinds;
 use duramen_sim::simulate;
 use std::time::Duration;
 

@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::harness::binary::run;
-use duramen::model::NodeId;
 use duramen::testing::{Cluster, until_ok};
+use duramen_model::NodeId;
 
 /// Standard output and standard error.
 fn typed(node: &TestNode, line: &str) -> String {
@@ -57,7 +57,7 @@ fn an_open_segment_beyond_retention_bytes_stays_and_the_commands_say_how_to_free
     until_explained(&node, "until it is closed, at 256.0 MiB");
     until_explained(&node, advice);
     append(&node, 12..14);
-    node.await_message("t/0/log/flush", "Tend", duramen::observe::Outcome::Done);
+    node.await_message("t/0/log/flush", "Tend", duramen_observe::Outcome::Done);
     assert_eq!((segments(&node), numbers(&node)), (1, Vec::from_iter(0..14)));
     typed(&node, &format!("topic alter {advice}"));
     until_local_from(&node, 14);

@@ -2,11 +2,11 @@
 // may stay for a while, and those with a revoked certificate are closed at once.
 
 use super::{LoggedNode, Pki, Port, issued, knock, options, replace, until_closed};
-use duramen::guards::tls::{Reloaded, Tls, TlsFiles};
 use duramen::testing::{PATIENCE, block_on, until_ok_async};
-use duramen::wire::client::{
+use duramen_client::{
     Client, ClientError, ClientOptions, Consistency, FetchOptions, Position, Target,
 };
+use duramen_guards::tls::{Reloaded, Tls, TlsFiles};
 use std::time::Duration;
 
 /// Waits for records.
@@ -84,7 +84,7 @@ fn a_client_that_reloads_its_files_leaves_a_revoked_server() {
         // No call may succeed, or fail in another way.
         until_ok_async("a new connection is refused", async || {
             let error = client.describe("log").await.unwrap_err();
-            if duramen::model::with_causes(&error).contains("revoked") {
+            if duramen_model::with_causes(&error).contains("revoked") {
                 assert!(error.is_definite(), "the request was not sent: {error:?}");
                 return Ok(());
             }

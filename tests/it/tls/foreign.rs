@@ -3,8 +3,8 @@
 
 use super::{LoggedNode, Pki, Port, issued, knock, now, replace};
 use crate::harness::binary::{run, serve};
-use duramen::guards::tls::{Authority, CertificateOwner};
-use duramen::model::Timestamp;
+use duramen_guards::tls::{Authority, CertificateOwner};
+use duramen_model::Timestamp;
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

@@ -1,10 +1,10 @@
 // TLS handshakes do not run on the thread that serves.
 
 use super::{LoggedNode, Pki, Port, issued, knock};
-use duramen::api::partition::PartitionApi;
-use duramen::model::{Record, Timestamp};
-use duramen::observe::{MessageFault, Outcome};
 use duramen::testing::{block_on, runtime, until};
+use duramen_api::partition::PartitionApi;
+use duramen_model::{Record, Timestamp};
+use duramen_observe::{MessageFault, Outcome};
 use duramen_sim::simulate;
 use rustls::pki_types::ServerName;
 use std::io::ErrorKind;

@@ -1,10 +1,10 @@
 // All clients that must be refused, on every port: the reason is logged, and later clients are not affected.
 
 use super::{LoggedNode, Odd, Pki, Port, issued, knock, now, options, until_closed};
-use duramen::guards::tls::{CertificateOwner, Issued};
 use duramen::testing::{PATIENCE, block_on};
-use duramen::wire::client::{Client, ClientError, ClientOptions};
-use duramen::wire::peer::PeerClient;
+use duramen_client::wire::peer::PeerClient;
+use duramen_client::{Client, ClientError, ClientOptions};
+use duramen_guards::tls::{CertificateOwner, Issued};
 use rcgen::ExtendedKeyUsagePurpose;
 use std::net::SocketAddr;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -144,8 +144,8 @@ fn a_node_is_no_client_and_a_client_is_no_node() {
     let told = LoggedNode::start(&dir, |_| {});
     let address = told.node.rpc_addr().to_string();
     let as_client = |dir: &std::path::Path, who: &str| {
-        let files = duramen::guards::tls::TlsFiles::in_dir(dir, who);
-        duramen::guards::tls::ClientTls::new(&files.load().unwrap()).unwrap()
+        let files = duramen_guards::tls::TlsFiles::in_dir(dir, who);
+        duramen_guards::tls::ClientTls::new(&files.load().unwrap()).unwrap()
     };
     let ada = pki.client("ada");
     let n2 = pki.node("n2");
@@ -169,7 +169,7 @@ fn a_node_is_no_client_and_a_client_is_no_node() {
         let servers = node.servers().await.unwrap_err();
         assert_eq!(code(servers).0, Code::PermissionDenied);
 
-        let join = |name: &str| duramen::wire::pb::duramen::v1::JoinRequest {
+        let join = |name: &str| duramen_client::wire::pb::duramen::v1::JoinRequest {
             name: name.into(),
             ..Default::default()
         };

@@ -11,12 +11,12 @@ mod optional;
 mod rejected;
 
 use crate::harness::Lines;
-use duramen::guards::tls::{Authority, CertificateOwner, ClientTls, Issued, TlsFiles, describe};
-use duramen::model::{Clock, SystemClock, Timestamp};
-use duramen::ops::logger::{LoggerHandle, start_on};
-use duramen::ops::settings::{LogFormat, Settings};
 use duramen::testing::{PATIENCE, TestNode, until_ok_async};
-use duramen::wire::client::ClientOptions;
+use duramen_client::ClientOptions;
+use duramen_guards::tls::{Authority, CertificateOwner, ClientTls, Issued, TlsFiles, describe};
+use duramen_model::{Clock, SystemClock, Timestamp};
+use duramen_ops::logger::{LoggerHandle, start_on};
+use duramen_ops::settings::{LogFormat, Settings};
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType};
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;

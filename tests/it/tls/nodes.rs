@@ -2,15 +2,15 @@
 
 use super::{LoggedNode, Pki, options};
 use bytes::Bytes;
-use duramen::api::partition::PartitionApi;
 use duramen::log::batch::BatchBuilder;
-use duramen::model::{Record, Timestamp};
-use duramen::observe::Outcome;
 use duramen::testing::{Cluster, block_on};
-use duramen::wire::client::{
+use duramen_api::partition::PartitionApi;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{
     Client, ClientOptions, ClusterClient, ClusterOptions, Partitioning, ProducerOptions, Target,
 };
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_model::{Record, Timestamp};
+use duramen_observe::Outcome;
 use duramen_sim::simulate;
 use std::rc::Rc;
 

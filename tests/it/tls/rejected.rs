@@ -6,7 +6,7 @@ use super::{LoggedNode, Pki, options};
 use crate::harness::binary::{Binary, EXE, run};
 use crate::harness::process::Process;
 use duramen::testing::block_on;
-use duramen::wire::client::{ClusterClient, ClusterOptions, Partitioning, ProducerOptions};
+use duramen_client::{ClusterClient, ClusterOptions, Partitioning, ProducerOptions};
 use std::process::Stdio;
 
 /// The error message of a command that ends with 69.

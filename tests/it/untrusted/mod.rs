@@ -5,9 +5,9 @@ mod gossip;
 mod names;
 mod peers;
 
-use duramen::model::{FIRST_TOPIC, GroupId, Term};
-use duramen::ops::settings::{Settings, Value};
 use duramen::testing::Cluster;
+use duramen_model::{FIRST_TOPIC, GroupId, Term};
+use duramen_ops::settings::{Settings, Value};
 use std::collections::BTreeSet;
 
 const KEY: [u8; 32] = [7; 32];
@@ -33,7 +33,7 @@ fn standing(cluster: &Cluster) -> Standing {
     });
     let (_, first) = cluster.nodes().next().expect("a node runs");
     let catalogue = first.cluster().control.catalogue();
-    let member = |(number, node): (&duramen::model::NodeId, &duramen::cluster::Node)| {
+    let member = |(number, node): (&duramen_model::NodeId, &duramen_metadata::cluster::Node)| {
         (number.0, node.uuid.clone(), format!("{:?}", node.state))
     };
     Standing { terms: terms.to_vec(), members: catalogue.nodes.iter().map(member).collect() }

@@ -3,9 +3,9 @@
 
 use crate::harness::binary::{Binary, EXE, run, serve};
 use duramen::testing::{TestNode, block_on, until, until_async};
-use duramen::wire::client::{Client, ClientError, ClientOptions, Target};
-use duramen::wire::pb::duramen::v1 as pb;
-use duramen::wire::peer::{PROTOCOL_MAX, PeerClient};
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::peer::{PROTOCOL_MAX, PeerClient};
+use duramen_client::{Client, ClientError, ClientOptions, Target};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

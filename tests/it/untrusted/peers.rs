@@ -3,13 +3,13 @@
 
 use super::{KEY, standing, with_key};
 use crate::tls::Pki;
-use duramen::cluster::{CatalogueRecord, Command, TopicSettings};
-use duramen::guards::tls::{ClientTls, TlsFiles};
-use duramen::model::{FIRST_TOPIC, GroupId, NodeId, TopicName};
 use duramen::testing::{Cluster, LoadPlan, PATIENCE, block_on};
-use duramen::wire::client::ClientError;
-use duramen::wire::pb::duramen::v1 as pb;
-use duramen::wire::peer::{PROTOCOL_MAX, PeerClient, PeerProof};
+use duramen_client::ClientError;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::peer::{PROTOCOL_MAX, PeerClient, PeerProof};
+use duramen_guards::tls::{ClientTls, TlsFiles};
+use duramen_metadata::cluster::{CatalogueRecord, Command, TopicSettings};
+use duramen_model::{FIRST_TOPIC, GroupId, NodeId, TopicName};
 use pb::PeerKind;
 use std::path::Path;
 use std::rc::Rc;

@@ -3,8 +3,8 @@
 use super::{assert_whole, fixture, protocols};
 use crate::harness::binary::{Binary, run};
 use crate::harness::kill::{can_kill, killed_at};
-use duramen::cluster::PROTOCOL;
 use duramen::testing::until_ok;
+use duramen_metadata::cluster::PROTOCOL;
 
 #[test]
 fn a_node_can_be_killed_between_the_new_protocol_and_the_new_disk_format() {

@@ -114,10 +114,9 @@ fn opens_whole_and_loses_nothing(nodes: &[Binary], fixture: &Path) {
 }
 
 #[test]
-fn a_node_of_3a22a1c_opens_whole_with_its_configuration_and_loses_nothing() {
+fn a_node_of_3a22a1c_opens_whole_and_loses_nothing() {
     let fixture = fixture("3a22a1c/alone");
-    let config = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/3a22a1c/node.toml");
-    let flags = ["--node-name", "node-0", "--config", config.to_str().unwrap()];
+    let flags = ["--node-name", "node-0", "--config", super::RELEASED_CONFIG];
     let node = Binary::start_with(&fixture.path().join("n0"), &flags);
     opens_whole_and_loses_nothing(&[node], fixture.path());
 }

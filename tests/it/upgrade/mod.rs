@@ -1,26 +1,19 @@
-// Data of earlier releases opens completely, and programs written against them still work. The
-// fixtures hold data directories of those releases, and what their own `consume` read there.
+// Data of earlier releases opens completely. The fixtures hold data directories of those releases, and what their own
+// `consume` read there.
 
 mod growth;
 mod interrupted;
 mod kafka;
-mod library;
-mod library_0_3_0;
-mod library_765f2046;
-mod paths;
 mod recovered;
-mod reexports;
 mod schemas;
 mod storage;
 mod writer;
 
 use crate::harness::binary::{Binary, run, serve, set_clock};
 use crate::harness::settle::until_settled;
-use duramen::cluster::PROTOCOL;
-use duramen::guards::tls::{Tls, TlsFiles};
-use duramen::model::Timestamp;
-use duramen::ops::data_dir::DataDir;
 use duramen::testing::GossipAddresses;
+use duramen_metadata::cluster::PROTOCOL;
+use duramen_model::Timestamp;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -28,6 +21,10 @@ use tempfile::TempDir;
 
 const PLACES: [(&str, u32); 5] =
     [("orders", 0), ("orders", 1), ("orders", 2), ("kept", 0), ("many", 0)];
+
+/// The sample configuration of 0.5.0, which names every setting that any release had.
+const RELEASED_CONFIG: &str =
+    concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/0.5.0/node.toml");
 
 /// Returns the midnight after a fixture was written.
 fn day_after(fixture: &str) -> Timestamp {
@@ -259,19 +256,6 @@ fn a_batch_sent_again_after_the_upgrade_is_stored_once() {
 }
 
 #[test]
-fn a_program_written_for_the_first_release_still_works() {
-    let fixture = fixture("0.1.0/stopped");
-    let directory = tempfile::tempdir().unwrap();
-    let node = Binary::start(directory.path());
-    ask(&node, &["topic", "create", "orders", "--partitions", "3"]);
-    crate::harness::on_a_system(writer::write(node.rpc.clone())).unwrap();
-    for partition in 0..3 {
-        let then = expected(fixture.path(), "orders", partition);
-        assert_eq!(records(&node, "orders", partition), then);
-    }
-}
-
-#[test]
 fn groups_and_queues_of_the_second_release_continue_also_with_more_shards() {
     let fixture = fixture("0.2.0/services");
     let node = Binary::start(&fixture.path().join("n0"));
@@ -283,20 +267,4 @@ fn groups_and_queues_of_the_second_release_continue_also_with_more_shards() {
     ask(&node, &["queue", "enqueue", "mail/a", "duplicate", "--unique", "key"]);
     assert_eq!(next()["payload"], "second");
     assert_eq!(lines(&ask(&node, &["queue", "stats", "mail"]))[0]["queues"], serde_json::json!([]));
-}
-
-#[test]
-fn ports_and_tls_are_set_up_with_the_calls_of_the_first_release() {
-    let directory = tempfile::tempdir().unwrap();
-    let (tls, data) = (directory.path().join("tls"), directory.path().join("data"));
-    assert!(run(&["tls", "init", "--dir", tls.to_str().unwrap()], b"").status.success());
-    let now = Tls::open(TlsFiles::in_dir(&tls, "node"), None).unwrap().now();
-    assert_eq!(now.grpc().alpn_protocols, [b"h2"]);
-    assert_eq!(now.http().alpn_protocols, [b"http/1.1"]);
-    let at = |port| ([127, 0, 0, 1], port).into();
-    let data_dir = DataDir::open(&data).unwrap();
-    data_dir.write_ports(at(1), at(2)).unwrap();
-    let ports: Value =
-        serde_json::from_slice(&std::fs::read(data.join("ports.json")).unwrap()).unwrap();
-    assert_eq!([&ports["rpc"], &ports["http"]], ["127.0.0.1:1", "127.0.0.1:2"]);
 }

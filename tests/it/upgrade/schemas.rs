@@ -99,7 +99,7 @@ fn schemas_of_f550718c_are_kept_at_every_node() {
 #[test]
 fn schemas_of_f550718c_keep_their_ids_through_an_import_in_both_directions() {
     let fixture = fixture("f550718c/alone");
-    let upgraded = start_alone("f550718c", fixture.path());
+    let upgraded = start_alone(fixture.path());
     let stored = all_versions(&upgraded);
     let fresh = Binary::start(&fixture.path().join("fresh"));
     ask(&fresh, &["schema", "import", "--from", &format!("http://{}", upgraded.http)]);

@@ -5,8 +5,8 @@ use super::schemas::assert_schemas_are_kept;
 use super::{ask, expected, fixture, lines, numbers, protocols, records, start_cluster_in};
 use crate::harness::binary::{Binary, EXE, run};
 use crate::harness::process::run_command;
-use duramen::cluster::PROTOCOL;
 use duramen::testing::until;
+use duramen_metadata::cluster::PROTOCOL;
 use serde_json::Value;
 use std::path::Path;
 use std::process::Command;
@@ -100,10 +100,8 @@ fn assert_services_are_kept(node: &Binary, fixture: &Path) {
     assert_eq!(records(node, "ticks-again", 0), expected(fixture, "ticks", 0));
 }
 
-pub(super) fn start_alone(release: &str, fixture: &Path) -> Binary {
-    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
-    let config = fixtures.join(release).join("node.toml");
-    let flags = ["--node-name", "node-0", "--config", config.to_str().unwrap()];
+pub(super) fn start_alone(fixture: &Path) -> Binary {
+    let flags = ["--node-name", "node-0", "--config", super::RELEASED_CONFIG];
     Binary::start_in(&fixture.join("n0"), &flags, ("DURAMEN_STORE_URL", &store(fixture)))
 }
 
@@ -127,7 +125,7 @@ pub(super) fn restore_backup(fixture: &Path) -> Binary {
 #[test]
 fn a_node_of_765f2046_opens_whole_with_its_configuration_and_store() {
     let fixture = fixture("765f2046/alone");
-    assert_it_continues(&[start_alone("765f2046", fixture.path())], fixture.path(), 11);
+    assert_it_continues(&[start_alone(fixture.path())], fixture.path(), 11);
 }
 
 #[test]
@@ -139,7 +137,7 @@ fn a_cluster_of_765f2046_opens_whole_with_its_store() {
 #[test]
 fn a_node_of_0_3_0_opens_whole_and_a_keys_version_still_holds() {
     let fixture = fixture("0.3.0/alone");
-    let node = start_alone("0.3.0", fixture.path());
+    let node = start_alone(fixture.path());
     assert_services_are_kept(&node, fixture.path());
     let version = std::fs::read_to_string(fixture.path().join("expected/version")).unwrap();
     ask(&node, &["put", "counters", "hits", "8", "--if-version", version.trim()]);
@@ -157,7 +155,7 @@ fn a_cluster_of_0_3_0_opens_whole() {
 #[test]
 fn a_node_of_f550718c_opens_whole() {
     let fixture = fixture("f550718c/alone");
-    let node = start_alone("f550718c", fixture.path());
+    let node = start_alone(fixture.path());
     assert_services_are_kept(&node, fixture.path());
     assert_it_continues(&[node], fixture.path(), 15);
 }
@@ -173,7 +171,7 @@ fn a_cluster_of_f550718c_opens_whole() {
 #[test]
 fn a_node_of_0_4_0_opens_whole() {
     let fixture = fixture("0.4.0/alone");
-    let node = start_alone("0.4.0", fixture.path());
+    let node = start_alone(fixture.path());
     assert_services_are_kept(&node, fixture.path());
     assert_it_continues(&[node], fixture.path(), 16);
 }
@@ -189,7 +187,7 @@ fn a_cluster_of_0_4_0_opens_whole() {
 #[test]
 fn a_node_of_0_5_0_opens_whole() {
     let fixture = fixture("0.5.0/alone");
-    let node = start_alone("0.5.0", fixture.path());
+    let node = start_alone(fixture.path());
     assert_services_are_kept(&node, fixture.path());
     assert_it_continues(&[node], fixture.path(), 17);
 }

@@ -10,8 +10,8 @@ use crate::rights::client_options;
 use crate::scenario::{PATIENCE, within};
 use crate::{read, story};
 use duramen::testing::Chance;
-use duramen::wire::client::{Admin, Target as Partition};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Admin, Target as Partition};
 use duramen_sim::{Machine, elapsed};
 use kafka_protocol::messages::DeleteRecordsRequest;
 use kafka_protocol::messages::delete_records_request::{

@@ -10,7 +10,7 @@ use crate::scenario::within;
 use crate::slow_links::set_bandwidth;
 use crate::story::{self, PendingOperation};
 use duramen::testing::Chance;
-use duramen::wire::client::{Client, ClientError, Target};
+use duramen_client::{Client, ClientError, Target};
 use duramen_sim::{LatencyAndFaultConfig, elapsed};
 use futures_util::future::join_all;
 use std::time::Duration;

@@ -8,7 +8,7 @@ use crate::rights::client_options;
 use crate::scenario::within;
 use crate::{read, story};
 use duramen::testing::Chance;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_sim::{Machine, PowerCutDataLoss};
 use futures_util::future::try_join_all;
 use serde_json::Value;

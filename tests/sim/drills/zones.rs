@@ -6,7 +6,7 @@ use crate::layout::ZONE_LABEL;
 use crate::replica_state::membership_histories;
 use crate::scenario::within;
 use duramen::raft::Membership;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::{GROUPS_SERVICE, INTERNAL, QUEUE_SERVICE, TRANSACTIONS_SERVICE};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -15,9 +15,8 @@ use crate::cluster::Cluster;
 use crate::node::Excuse;
 use crate::plan::{pick, up_to};
 use crate::story;
-use duramen::supervision;
 use duramen::testing::Chance;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_sim::{Machine, PowerCutDataLoss, SimulatedDiskFault, elapsed};
 use network::{links, links_of};
 use std::time::Duration;
@@ -308,11 +307,12 @@ impl Fault {
     async fn hit_actor(&self, cluster: &Cluster, node: usize, chance: &mut Chance) {
         let Some(process) = cluster.process(node) else { return };
         let (fault, lasts) = match self.kind {
-            FaultKind::Hang => {
-                (supervision::Fault::Hang(self.lasts * HANG_FACTOR), self.lasts * HANG_FACTOR)
-            }
-            FaultKind::ShardHang => (supervision::Fault::Hang(self.lasts), self.lasts),
-            _ => (supervision::Fault::Panic(INJECTED.into()), Duration::ZERO),
+            FaultKind::Hang => (
+                duramen_supervision::Fault::Hang(self.lasts * HANG_FACTOR),
+                self.lasts * HANG_FACTOR,
+            ),
+            FaultKind::ShardHang => (duramen_supervision::Fault::Hang(self.lasts), self.lasts),
+            _ => (duramen_supervision::Fault::Panic(INJECTED.into()), Duration::ZERO),
         };
         let _excused = cluster.excuse(node, Excuse::Crashes);
         let busy_actors = cluster.busy_actors.borrow().clone();

@@ -7,8 +7,8 @@ use crate::plan::{Shape, pick};
 use crate::workloads::Kind;
 use crate::{settings_changes, story};
 use duramen::testing::Chance;
-use duramen::wire::client::{Admin, ClientError};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Admin, ClientError};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 

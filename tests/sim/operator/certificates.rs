@@ -9,7 +9,7 @@ use crate::plan::up_to;
 use crate::rights::{self, Ca, ROTATION_GRACE};
 use crate::story;
 use duramen::testing::Chance;
-use duramen::wire::client::ClientOptions;
+use duramen_client::ClientOptions;
 use duramen_sim::elapsed;
 use futures_util::future::join_all;
 use kafka_protocol::messages::ApiVersionsRequest;

@@ -8,8 +8,8 @@ use crate::plan::{pick, up_to};
 use crate::scenario::{PATIENCE, within};
 use crate::story;
 use duramen::testing::Chance;
-use duramen::wire::client::{Admin, ClientError};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Admin, ClientError};
 use std::time::Duration;
 use tokio::time::sleep;
 

@@ -20,7 +20,7 @@ use crate::plan::{Shape, chance_for, up_to};
 use crate::story;
 use crate::workloads::Kind;
 use duramen::testing::Chance;
-use duramen::wire::client::{Admin, ClientError};
+use duramen_client::{Admin, ClientError};
 use std::cell::Cell;
 use std::time::Duration;
 use tokio::time::sleep;

@@ -2,8 +2,8 @@
 
 use crate::cluster::{self, Cluster};
 use crate::story;
-use duramen::wire::client::{Admin, ClientError};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Admin, ClientError};
 
 /// Starts a new node, and returns its number once it is a member.
 pub async fn join(cluster: &Cluster) -> usize {

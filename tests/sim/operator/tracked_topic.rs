@@ -10,8 +10,8 @@ use crate::{connection, read, settings_changes, story};
 use bytes::Bytes;
 use duramen::log::batch::{self, BatchLimits};
 use duramen::testing::Chance;
-use duramen::wire::client::{Admin, ClientError, Consistency, FetchOptions, Target};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Admin, ClientError, Consistency, FetchOptions, Target};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::DeleteRecordsRequest;
 use kafka_protocol::messages::delete_records_request::{

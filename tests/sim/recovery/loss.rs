@@ -2,7 +2,7 @@
 
 use crate::cluster::{Cluster, machine_of, status};
 use crate::{agreement, replica_state, story};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::INTERNAL;
 use duramen_model::{GroupId, NodeId, ReplicaId, TopicId};
 use duramen_sim::elapsed;

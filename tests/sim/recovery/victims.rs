@@ -6,8 +6,8 @@ use crate::operator::maintenance;
 use crate::plan::pick;
 use crate::workloads::schemas;
 use duramen::testing::Chance;
-use duramen::wire::pb::duramen::v1 as pb;
 use duramen_api::schemas::SERVICE;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::INTERNAL;
 use serde_json::json;
 

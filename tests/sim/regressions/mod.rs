@@ -24,12 +24,12 @@ use crate::workloads::Step;
 use crate::{connection, read, story};
 use bytes::Bytes;
 use duramen::log::batch::BatchBuilder;
-use duramen::model::{Clock, Record, SystemClock};
-use duramen::wire::client::{
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{
     Admin, Answer, ClientError, ClusterClient, ClusterOptions, Partitioning, ProducerOptions,
     Target,
 };
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_model::{Clock, Record, SystemClock};
 use duramen_sim::{Machine, PowerCutDataLoss, SimulatedDiskFault};
 use futures_util::future::join_all;
 use std::ops::RangeInclusive;
@@ -576,7 +576,7 @@ async fn hung_leader_wakes(cluster: &Cluster) {
     const HANG: Duration = Duration::from_secs(25);
     let _excused = cluster.excuse(1, Excuse::Crashes);
     cluster.process(1).unwrap().state().fault =
-        Some((duramen::supervision::Fault::Hang(HANG), "log/0/raft", 0));
+        Some((duramen_supervision::Fault::Hang(HANG), "log/0/raft", 0));
     sleep(HANG + Duration::from_secs(2)).await;
     assert!(story::is_logged("abandoned and replaced a hung thread"));
 }

@@ -8,7 +8,7 @@ use crate::regressions::{TOPIC, append, batch};
 use crate::rights::client_options;
 use crate::{connection, story};
 use duramen::testing::Chance;
-use duramen::wire::client::Target;
+use duramen_client::Target;
 use duramen_sim::{Machine, SimulatedDiskFault, elapsed};
 use std::collections::BTreeSet;
 use std::time::Duration;

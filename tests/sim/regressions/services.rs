@@ -4,8 +4,8 @@ use super::Regression;
 use crate::cluster::{Cluster, connect};
 use crate::rights::client_options;
 use crate::workloads::check_state_machines;
-use duramen::wire::client::Queue;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::Queue;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use std::time::Duration;
 use tokio::time::sleep;
 

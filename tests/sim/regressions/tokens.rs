@@ -5,13 +5,13 @@ use crate::clocks::DAY_MS;
 use crate::cluster::{Cluster, connect, status};
 use crate::rights::{self, client_options};
 use crate::story;
-use duramen::model::{Clock, SystemClock, Timestamp};
-use duramen::ops::settings::Settings;
-use duramen::wire::client::{Admin, Bearer, Client, ClientError, ClientOptions, Target};
-use duramen::wire::pb::duramen::v1::{ClusterStatusRequest, RemoveNodeRequest};
+use duramen_client::wire::pb::duramen::v1::{ClusterStatusRequest, RemoveNodeRequest};
+use duramen_client::{Admin, Bearer, Client, ClientError, ClientOptions, Target};
 use duramen_metadata::access::{
     RequiredTokenClaims, SigningKeys, TokenSigningAlgorithm, new_token,
 };
+use duramen_model::{Clock, SystemClock, Timestamp};
+use duramen_ops::settings::Settings;
 use duramen_sim::{Machine, PowerCutDataLoss};
 use std::time::Duration;
 use tokio::time::sleep;

@@ -1,7 +1,7 @@
 //! Runs a service as its host does, but with a log in memory and a manual clock.
 
 use crate::story;
-use duramen::model::Timestamp;
+use duramen_model::Timestamp;
 use duramen_services::state_machine::{
     KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, ServiceStateMachine,
     StateChangesAndResponses,

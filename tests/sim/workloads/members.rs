@@ -8,7 +8,7 @@ use crate::operator::nodes;
 use crate::plan::{pick, up_to};
 use crate::story;
 use duramen::testing::Chance;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;

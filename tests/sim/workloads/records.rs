@@ -10,13 +10,13 @@ use crate::rights::client_options;
 use crate::{read, story};
 use bytes::Bytes;
 use duramen::log::batch::{self, BatchBuilder, BatchLimits};
-use duramen::model::{Record, Timestamp};
 use duramen::testing::Chance;
-use duramen::wire::client::{
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{
     Client, ClientError, ClusterClient, ClusterOptions, FetchOptions, Partitioning, Position,
     ProducerOptions, Target,
 };
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_model::{Record, Timestamp};
 use duramen_sim::elapsed;
 use futures_util::future::join_all;
 use std::cell::{Cell, RefCell};

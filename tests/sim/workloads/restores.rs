@@ -12,10 +12,10 @@ use duramen::backup::{
     self, BackupError, ClusterBackupOptions, ClusterRestoreOptions, Manifest, ProgressReporter,
 };
 use duramen::log::batch::BatchBuilder;
-use duramen::model::{Clock, Record, SystemClock, TopicName};
 use duramen::testing::Chance;
-use duramen::wire::client::{Admin, ClientError, Target};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Admin, ClientError, Target};
+use duramen_model::{Clock, Record, SystemClock, TopicName};
 use duramen_store::Store;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 
 use crate::kafka::{Answered, Client, Target, topic_name};
 use duramen::log::batch::BatchBuilder;
-use duramen::model::Record;
+use duramen_model::Record;
 use kafka_protocol::messages::*;
 
 /// Short, so that a transaction that is left open at the end of the load does not hold up the checks.

@@ -11,9 +11,6 @@ use std::future::ready;
 use std::pin::Pin;
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use crate::deprecated::groups_assigned::*;
-
 /// The member epoch that a heartbeat carries to join the group.
 pub const JOINS: i32 = 0;
 /// The member epoch that a heartbeat carries to leave the group.

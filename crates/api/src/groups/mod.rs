@@ -24,13 +24,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-// An alias that keeps the type name of earlier releases working.
-#[doc(hidden)]
-pub use CallerPermissions as Asker;
-
-#[doc(hidden)]
-pub use crate::deprecated::groups::*;
-
 /// The maximum length of a group id, in bytes.
 pub const GROUP_ID_BYTES_MAX: usize = 255;
 /// The maximum length of a member's id, host or protocol name, in bytes.
@@ -51,7 +44,6 @@ pub const POSITION_TEXT_BYTES_MAX: usize = 4096;
 /// The maximum size of an offset commit, in bytes.
 pub const COMMIT_BYTES_MAX: usize = 4 << 20;
 /// The reason with which a node removes a gRPC member whose client has vanished without closing its stream.
-#[doc(hidden)]
 pub const CONNECTION_LOST_REASON: &str = "its connection was lost";
 /// The minimum session timeout that a member may request.
 pub const SESSION_TIMEOUT_MIN: Duration = Duration::from_secs(1);
@@ -84,7 +76,6 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
 
     /// Like `list_with_types`, but omits the groups whose coordinator is unavailable instead of failing. Also returns
     /// whether the list is complete.
-    #[doc(hidden)]
     fn list_available(&self) -> GroupFuture<(Vec<(ListedGroup, GroupType)>, bool)> {
         let listed = self.list_with_types();
         Box::pin(async move { Ok((listed.await?, true)) })
@@ -132,7 +123,6 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
 
     /// Returns the highest offset that a group has reached in a partition of the topic with this id. It covers the groups
     /// in partition `coordinator` of the internal topic, which this node must lead.
-    #[doc(hidden)]
     fn highest_offset(
         &self,
         _coordinator: u32,
@@ -144,7 +134,6 @@ pub trait GroupsApi: Send + Sync + fmt::Debug {
 
     /// Lists the transactions with pending offsets in the groups that this node coordinates. Like
     /// [`GroupsApi::list_loaded`], the result may be stale or incomplete.
-    #[doc(hidden)]
     fn pending_offsets_hint(&self) -> GroupFuture<Vec<PendingOffsetsOwner>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }

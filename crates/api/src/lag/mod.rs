@@ -9,7 +9,6 @@
 //! Only [`measure`] sends requests. Everything else is pure, and takes the time as an argument.
 
 mod findings;
-#[doc(hidden)]
 pub mod gaps;
 mod history;
 mod progress;
@@ -29,9 +28,6 @@ pub use wording::{quoted, start_consumers_advice};
 use duramen_model::Timestamp;
 use std::fmt;
 use std::time::Duration;
-
-#[doc(hidden)]
-pub use crate::deprecated::lag::*;
 
 /// Provides the lag histories of the consumer groups that a node coordinates. Callable from any thread.
 pub trait LagHistoryApi: Send + Sync + fmt::Debug {

@@ -11,9 +11,6 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use crate::deprecated::lag_share::*;
-
 /// The minimum time without progress before a share group is reported as stuck. Records must be waiting, and none may
 /// have been settled for longer than both this time and the group's lock duration.
 const STUCK_MIN: Duration = Duration::from_secs(30);

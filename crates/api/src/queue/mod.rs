@@ -16,13 +16,6 @@ use std::fmt;
 use std::pin::Pin;
 use std::time::Duration;
 
-// An alias that keeps the type name of earlier releases working.
-#[doc(hidden)]
-pub use PeekReadyMessagesRequest as Look;
-
-#[doc(hidden)]
-pub use crate::deprecated::queue::*;
-
 /// The service name with which the catalogue marks an internal topic as a namespace of the work queue.
 pub const SERVICE: &str = duramen_metadata::cluster::QUEUE_SERVICE;
 /// The maximum length of a queue name, a unique key or a fairness key, in bytes.
@@ -109,7 +102,6 @@ pub trait QueueApi: Send + Sync + fmt::Debug {
     fn remote_leader(&self, namespace: &Namespace, shard: u32) -> Option<LeaderHint>;
 
     /// Returns the leader's human-readable name, including its address.
-    #[doc(hidden)]
     fn name_of(&self, leader: &LeaderHint) -> String {
         leader.node.named_at("", &leader.rpc_addr)
     }

@@ -107,7 +107,6 @@ impl ClusterClient {
 
     /// Like [`ClusterClient::ask_any`], but for a change that must not be applied twice. The request is retried only
     /// after an error which proves that it had no effect.
-    #[doc(hidden)]
     pub async fn change_at_any<T>(
         &self,
         retry_timeout: Duration,

@@ -134,7 +134,6 @@ impl ClusterClient {
 
     /// Like [`ClusterClient::connect`], but prefers a node that can serve requests over one that is merely reachable.
     /// The client chooses again when that node becomes unavailable.
-    #[doc(hidden)]
     pub async fn connect_to_fit_node(
         addresses: &[String],
         options: ClusterOptions,
@@ -188,7 +187,6 @@ impl ClusterClient {
     }
 
     /// Like [`ClusterClient::fetch`], but `selection` controls which records the nodes send.
-    #[doc(hidden)]
     pub async fn fetch_selected(
         &self,
         target: &Target,
@@ -201,7 +199,6 @@ impl ClusterClient {
 
     /// Like [`ClusterClient::fetch`], but also returns transaction markers and the records of open and aborted
     /// transactions.
-    #[doc(hidden)]
     pub async fn fetch_uncommitted(
         &self,
         target: &Target,
@@ -228,14 +225,12 @@ impl ClusterClient {
 
     /// Returns true if this client has never had a response from any node, not even an error. This suggests that the
     /// seed addresses are wrong.
-    #[doc(hidden)]
     pub fn knows_no_node(&self) -> bool {
         let is_connected = self.nodes().values().any(|node| node.client.is_some());
         !is_connected && self.routes().addresses().is_empty()
     }
 
     /// Returns the names of the members by node id, from the latest metadata.
-    #[doc(hidden)]
     pub fn node_names(&self) -> std::collections::BTreeMap<u32, String> {
         self.routes().names.clone()
     }
@@ -401,7 +396,6 @@ impl ClusterClient {
     }
 
     /// Returns the seed addresses, with the preferred one first.
-    #[doc(hidden)]
     pub fn given_addresses(&self) -> Vec<String> {
         let preferred = self.0.preferred.lock();
         let mut given = self.0.seeds.clone();

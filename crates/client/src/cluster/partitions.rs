@@ -28,7 +28,6 @@ impl ClusterClient {
     ///
     /// # Errors
     /// Fails if no node returned complete metadata within `retry_timeout`.
-    #[doc(hidden)]
     pub async fn partitions_within(
         &self,
         topic: &str,

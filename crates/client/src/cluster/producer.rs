@@ -125,7 +125,6 @@ impl ClusterProducer {
 
     /// Makes the producer wait instead of timing out when it exceeds its quota. After each pause that the node demands,
     /// the waiting batches get their full timeout again. `listener` is called before each such pause.
-    #[doc(hidden)]
     #[must_use]
     pub fn waiting_for_quotas(self, listener: impl Fn(&Refusal) + Send + Sync + 'static) -> Self {
         Self { quota_listener: Some(QuotaExceededCallback(Arc::new(listener))), ..self }

@@ -11,7 +11,6 @@ pub const MESSAGE_BYTES_MAX_KEY: &str = "duramen-message-bytes-max";
 pub const AUDIT_KEY: &str = "duramen-audit";
 
 /// The metadata key for the id of the member to which a node must relay a call.
-#[doc(hidden)]
 pub const RELAY_TO_KEY: &str = "duramen-node";
 
 /// The keys that name the leader in the `ErrorInfo` metadata of a refusal.

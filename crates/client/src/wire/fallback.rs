@@ -12,10 +12,11 @@ use tokio::time::{sleep, timeout};
 const HEAD_START: Duration = Duration::from_millis(100);
 
 /// The addresses at which a node and its peers were last seen.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct FallbackRoute {
+    /// The node's own address.
     pub address: SocketAddr,
+    /// The addresses of all known nodes.
     pub known_nodes: Vec<SocketAddr>,
 }
 
@@ -31,11 +32,11 @@ impl FallbackRoute {
 type AddressLookup = dyn Fn(&str) -> Option<FallbackRoute> + Send + Sync;
 
 /// Maps a node's advertised address to one that needs no DNS. The node's certificate must still match its host name.
-#[doc(hidden)]
 #[derive(Clone, Default)]
 pub struct FallbackAddresses(Option<Arc<AddressLookup>>);
 
 impl FallbackAddresses {
+    /// Uses `lookup` to find the route for an advertised address.
     pub fn new(lookup: impl Fn(&str) -> Option<FallbackRoute> + Send + Sync + 'static) -> Self {
         Self(Some(Arc::new(lookup)))
     }

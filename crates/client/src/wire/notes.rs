@@ -111,7 +111,6 @@ fn too_few_nodes(status: &pb::ClusterStatus) -> Option<String> {
 }
 
 /// Describes the replicas that users' topics would lack without the `leaving` nodes, if too few nodes would remain.
-#[doc(hidden)]
 pub fn replica_shortage(status: &pb::ClusterStatus, leaving: &[u32]) -> Option<String> {
     let active = status.nodes.iter().filter(|node| node.state == "active");
     let remaining = active.filter(|node| !leaving.contains(&node.id)).count();

@@ -6,7 +6,6 @@ mod health;
 mod init;
 mod recover;
 
-#[doc(hidden)]
 pub use health::health_as_json;
 
 use crate::support::admin::{ClusterCommonArgs, admin_failure};

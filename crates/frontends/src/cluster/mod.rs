@@ -13,7 +13,6 @@ use duramen_api::control::{ControlApi, ControlError, until_complete};
 use duramen_api::leadership::Leadership;
 use duramen_api::presence::{Connections, PresenceBoard, Seen};
 use duramen_api::topics::CATALOGUE_RETRY_AFTER;
-use duramen_api::topics::LocalReplicas;
 use duramen_client::wire::notes::add_notes;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Gate;
@@ -23,7 +22,6 @@ use duramen_metadata::cluster::{
     Catalogue, Command, Node, NodeState, Outcome, Placement, RejectionKind, Replica, ReplicaState,
     Topic, controller_group, is_hidden_setting, native_setting_name, restoring_message,
 };
-use duramen_model::released_texts::health::HAS_QUARANTINED_REPLICAS;
 use duramen_model::{GroupId, NodeId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -106,7 +104,6 @@ pub struct ClusterView {
 
 impl ClusterView {
     /// Returns each clock that is far off, with a sentence that names its node.
-    #[doc(hidden)]
     pub fn wrong_clocks(&self) -> Vec<(WrongClock, String)> {
         let Some(me) = self.control.node() else { return Vec::new() };
         let catalogue = self.control.catalogue();
@@ -128,7 +125,6 @@ impl ClusterView {
     }
 
     /// Returns what each member of `catalogue` and its replicas can do now.
-    #[doc(hidden)]
     pub fn snapshot(&self, catalogue: &Catalogue) -> ClusterSnapshot {
         self.observer(catalogue).snapshot()
     }
@@ -202,7 +198,6 @@ impl ClusterView {
 
     /// Like [`ClusterView::leader`], but returns no leader for a partition that has lost its majority. The last known
     /// leader is then stale, or about to step down.
-    #[doc(hidden)]
     pub fn leader_with_majority(
         &self,
         snapshot: &ClusterSnapshot,
@@ -308,24 +303,6 @@ impl ClusterView {
         status
     }
 
-    /// Like [`ClusterView::status`], but includes this node's quarantined replicas, which other nodes do not know
-    /// about.
-    #[doc(hidden)]
-    #[deprecated = "use `status`, and `LocalReplicas::quarantined`"]
-    pub fn status_with(&self, replicas: &dyn LocalReplicas) -> pb::ClusterStatus {
-        let mut status = self.status();
-        let quarantined = replicas.quarantined();
-        if !quarantined.is_empty() {
-            status.healthy = false;
-            status.troubles.push(format!(
-                "{}{HAS_QUARANTINED_REPLICAS}({}): `duramen explain node` at that node says why",
-                self.control.catalogue().node_name(NodeId(status.node)),
-                join_names(&quarantined)
-            ));
-        }
-        status
-    }
-
     fn node(&self, catalogue: &Catalogue, id: NodeId, node: &Node, leaders: u32) -> pb::NodeStatus {
         let presence = match self.observer(catalogue).gossip_state(id) {
             _ if node.state == NodeState::Removed => "unknown",
@@ -397,7 +374,6 @@ pub fn describe_handover(catalogue: &Catalogue, node: NodeId) -> String {
 }
 
 /// Joins the first few names, and appends the number of those omitted.
-#[doc(hidden)]
 pub fn join_names(names: &[String]) -> String {
     let shown =
         names.iter().take(LISTED_NAMES_MAX).map(String::as_str).collect::<Vec<_>>().join(", ");

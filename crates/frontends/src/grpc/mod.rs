@@ -24,7 +24,6 @@ mod methods;
 mod pauses;
 mod peer;
 mod peer_cold;
-#[doc(hidden)]
 pub mod peer_condition;
 mod peer_processes;
 mod queue;

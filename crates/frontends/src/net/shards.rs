@@ -110,7 +110,6 @@ impl ShardThreadPool {
     ///
     /// # Panics
     /// Panics if `number` is out of range.
-    #[doc(hidden)]
     pub fn set_outgoing_connections(&self, number: usize, connections: usize) {
         self.outgoing[number].store(connections, Ordering::Relaxed);
     }

@@ -118,7 +118,6 @@ impl PeerConnectionPool {
     }
 
     /// Like [`PeerConnectionPool::new`], but also reaches nodes whose host names are outdated.
-    #[doc(hidden)]
     pub fn with_fallback(
         tls: Option<ClientTls>,
         proof: PeerProof,

@@ -29,7 +29,6 @@ use x509_parser::revocation_list::CertificateRevocationList;
 const BACKDATE_SECONDS: i64 = 3600;
 const DAY: i64 = 86_400;
 /// The longest validity that Apple's systems accept for a server certificate.
-#[doc(hidden)]
 pub const APPLE_DAYS_MAX: u32 = 825;
 /// The number of days until a revocation list's next update is due.
 const CRL_DAYS: i64 = 3650;

@@ -497,7 +497,6 @@ impl ClientTls {
     }
 
     /// Waits until the node next replaces its credentials. Never returns for a fixed configuration.
-    #[doc(hidden)]
     pub async fn until_renewed(&self) {
         if let Some(mut updates) = self.credential_updates.clone() {
             updates.mark_unchanged();

@@ -126,13 +126,11 @@ impl Generation {
     }
 
     /// Returns the first to expire of the root and intermediate CAs on which the node's own certificates depend.
-    #[doc(hidden)]
     pub fn first_expiring_ca(&self) -> Option<&Described> {
         self.first_expiring_ca.as_ref()
     }
 
     /// Returns the active revocation lists as PEM text, which is empty if there is none.
-    #[doc(hidden)]
     pub fn crl_pem(&self) -> String {
         self.inbound.crls().iter().map(|crl| list_as_pem(crl)).collect()
     }
@@ -190,23 +188,10 @@ impl Tls {
         Self::open_node(NodeFiles::new(served, dialed))
     }
 
-    /// Like [`Tls::open`], for ports that also accept clients without a certificate.
-    ///
-    /// # Errors
-    /// A file cannot be used. The error names the file and the reason.
-    pub fn open_with_optional_client_certificates(
-        served: TlsFiles,
-        dialed: Option<TlsFiles>,
-    ) -> Result<Arc<Self>, TlsError> {
-        let files = NodeFiles::new(served, dialed);
-        Self::open_node(NodeFiles { is_client_certificate_optional: true, ..files })
-    }
-
     /// Loads a node's TLS files like [`Tls::open`], including the additional revocation list files in `files`.
     ///
     /// # Errors
     /// A file cannot be used. The error names the file and the reason.
-    #[doc(hidden)]
     pub fn open_node(files: NodeFiles) -> Result<Arc<Self>, TlsError> {
         // Record the files' metadata before reading them, so that a change in between is detected at the next reload.
         let stamps = files.stamps();
@@ -256,14 +241,12 @@ impl Tls {
 
     /// Runs the checks of [`Tls::reload_node`] on the current certificates. Returns the first reason why other nodes,
     /// which know this node as `identity`, would reject them.
-    #[doc(hidden)]
     pub fn peer_rejection(&self, now: Timestamp, identity: &PeerIdentity) -> Option<TlsError> {
         let reasons = self.files.peer_rejection_reasons(&self.now(), now, Some(identity));
         reasons.into_iter().flatten().next()
     }
 
     /// Returns an error if the server certificate is otherwise valid, but lacks the host of `identity`.
-    #[doc(hidden)]
     pub fn host_mismatch(&self, now: Timestamp, identity: &PeerIdentity) -> Option<TlsError> {
         let [as_server, _, _, wrong_host] =
             self.files.peer_rejection_reasons(&self.now(), now, Some(identity));
@@ -317,7 +300,6 @@ impl Tls {
     /// # Errors
     /// Fails if some or all of the changed files were not applied. The error is returned once for each change of the
     /// files.
-    #[doc(hidden)]
     pub fn reload_node(
         &self,
         force: bool,

@@ -28,15 +28,9 @@ pub use describe::{
     Described, ExpiredAuthority, RevokedList, certificates_in, describe, lists_in, revoked_in,
     unfit,
 };
-#[doc(hidden)] // internal: for the other files that a node watches
 pub use files::FileStamp;
 pub use files::{TlsError, TlsFiles};
 pub use identity::{Identity, IdentityError};
 pub use live::{Faults, Generation, Reloaded, Tls};
-#[doc(hidden)] // internal: for the node
 pub use node_files::{NodeFiles, PeerIdentity};
 pub use reason::{failed_handshake, in_words, is_final, is_told_by_other};
-
-// An alias for the name that earlier releases used.
-#[doc(hidden)]
-pub use CertificateOwner as Wanted;

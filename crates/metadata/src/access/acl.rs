@@ -2,8 +2,8 @@
 //! as the client sent them, and this module derives their effect.
 //!
 //! In a policy's text, a Kafka ACL is written as `p, alice, group:shop-*, Read, allow`. It is stored as a [`Rule`],
-//! which is in the stable API and so cannot gain a field for the operation. The operation goes into the rule's object
-//! instead: the example becomes a rule for all actions on the object `Read group:shop-*`.
+//! whose stored form has no field for the operation. The operation goes into the rule's object instead: the example
+//! becomes a rule for all actions on the object `Read group:shop-*`.
 
 use super::action::{Action, Actions};
 use super::audit::AUDIT_TOPIC;
@@ -276,13 +276,11 @@ impl Policy {
     }
 
     /// Returns a warning if `earlier` restricts groups or transactional ids that this policy leaves open to all clients.
-    #[doc(hidden)]
     pub fn opened_names_warning(&self, earlier: &Self) -> Option<String> {
         Self::opened_patterns_warning(&earlier.reserved_patterns(), &self.reserved_patterns())
     }
 
     /// Like [`Self::opened_names_warning`], for the [`Self::reserved_patterns`] of two policies.
-    #[doc(hidden)]
     pub fn opened_patterns_warning(
         before: &BTreeSet<String>,
         kept: &BTreeSet<String>,
@@ -305,7 +303,6 @@ impl Policy {
     }
 
     /// Returns the objects of the allow ACLs for groups and transactional ids, such as `group:shop-*`.
-    #[doc(hidden)]
     pub fn reserved_patterns(&self) -> BTreeSet<String> {
         let allowing = self.rules.iter().filter(|rule| rule.effect == Effect::Allow);
         let acls = allowing.filter_map(KafkaAcl::of);

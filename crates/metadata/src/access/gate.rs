@@ -234,7 +234,6 @@ impl Gate {
     }
 
     /// Creates an open gate whose later policies can expire; see [`Gate::set_expiry`].
-    #[doc(hidden)]
     pub fn with_clock(clock: Arc<dyn Clock>) -> Self {
         Self::build(Policies::default(), Some(clock))
     }
@@ -267,14 +266,12 @@ impl Gate {
     }
 
     /// Makes open streams check their credentials again, although the policies have not changed.
-    #[doc(hidden)]
     pub fn wake_watchers(&self) {
         self.0.changes.send_modify(|_| {});
     }
 
     /// Sets the monotonic time from which the cluster's policy counts as unknown, or `None` for never. Each check reads
     /// the clock itself, so the policy expires even while the thread that updates it hangs.
-    #[doc(hidden)]
     pub fn set_expiry(&self, expires_at: Option<Duration>) {
         let nanos = expires_at.and_then(|at| u64::try_from(at.as_nanos()).ok());
         let before = self.0.expires_at_ns.swap(nanos.unwrap_or(NEVER), Ordering::AcqRel);
@@ -284,7 +281,6 @@ impl Gate {
     }
 
     /// Returns whether the time given to [`Gate::set_expiry`] has come.
-    #[doc(hidden)]
     pub fn has_expired(&self) -> bool {
         self.has_passed(self.0.expires_at_ns.load(Ordering::Acquire))
     }
@@ -486,7 +482,6 @@ impl Gate {
     }
 
     /// Returns whether this node has just started and waits for its policy, as opposed to having one that is stale.
-    #[doc(hidden)]
     pub fn waits_for_first_policy(&self) -> bool {
         self.waits_for().is_some_and(|reason| reason != STALE_POLICY)
     }

@@ -35,9 +35,5 @@ pub use token::{
     TokenKeyFileError, TokenKeys, TokenSigningAlgorithm, VerifiedToken, is_token, new_token,
 };
 
-// Aliases that keep the type names of earlier releases working. The types are reachable through `duramen::node`.
-#[doc(hidden)]
-pub use {Evaluator as Judge, Policies as Laws, PolicyState as Law};
-
 #[cfg(test)]
 mod tests;

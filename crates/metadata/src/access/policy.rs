@@ -254,7 +254,6 @@ impl Policy {
     }
 
     /// Returns the number of ACLs and role assignments.
-    #[doc(hidden)]
     pub fn count(&self) -> usize {
         self.rules.len() + self.members.len()
     }

@@ -2,7 +2,6 @@
 //! Time is passed in as an argument.
 
 use super::catalogue::{Catalogue, Topic};
-use super::placement::NodeLiveness;
 use super::planner::{PlacementPlanner, PlannerInputs};
 use duramen_model::{GroupId, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -81,21 +80,9 @@ impl Balancer {
         self.due(now) > self.scope
     }
 
-    /// Returns how much of the cluster should be balanced now. Call this whenever the catalogue or the nodes' liveness
-    /// changes, and whenever balancing [is due](Self::is_due).
+    /// Returns how much of the cluster should be balanced now. Call this whenever the catalogue or the nodes' reports
+    /// change, and whenever balancing [is due](Self::is_due).
     pub fn update(
-        &mut self,
-        catalogue: &Catalogue,
-        liveness: &NodeLiveness,
-        now: Duration,
-    ) -> ClusterBalancingMode {
-        let inputs = PlannerInputs::from_liveness(catalogue, liveness, &BTreeSet::new());
-        self.update_with(catalogue, &inputs, now)
-    }
-
-    /// Like [`Balancer::update`], but with the nodes' reports.
-    #[doc(hidden)]
-    pub fn update_with(
         &mut self,
         catalogue: &Catalogue,
         inputs: &PlannerInputs,

@@ -170,7 +170,6 @@ pub struct Hosted<'c> {
 
 impl Catalogue {
     /// Returns whether the cluster's protocol version has `feature`.
-    #[doc(hidden)]
     pub fn supports(&self, feature: Feature) -> bool {
         feature.is_in(self.protocol)
     }
@@ -211,7 +210,6 @@ impl Catalogue {
     }
 
     /// Returns the number of partitions of all topics.
-    #[doc(hidden)]
     pub fn partition_count(&self) -> usize {
         self.topics.values().map(|topic| topic.partitions.len()).sum()
     }
@@ -246,7 +244,6 @@ impl Catalogue {
     }
 
     /// Returns a node's state. An unknown node counts as removed.
-    #[doc(hidden)]
     pub fn node_state(&self, node: NodeId) -> NodeState {
         self.nodes.get(&node).map_or(NodeState::Removed, |entry| entry.state)
     }
@@ -274,14 +271,6 @@ impl Catalogue {
         (spoken > self.protocol).then_some(spoken)
     }
 
-    /// Returns a cluster member that does not support `protocol` yet, if there is one.
-    #[doc(hidden)]
-    #[deprecated = "compare `protocol_max` of the `nodes`"]
-    pub fn node_behind(&self, protocol: u32) -> Option<(NodeId, &Node)> {
-        let members = self.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
-        members.map(|(id, node)| (*id, node)).find(|(_, node)| node.protocol_max < protocol)
-    }
-
     /// Returns the nodes that accept new replicas.
     pub fn active_nodes(&self) -> impl Iterator<Item = (NodeId, &Node)> {
         let active = self.nodes.iter().filter(|(_, node)| node.state == NodeState::Active);
@@ -307,7 +296,6 @@ impl Placement {
     }
 
     /// Returns the nodes whose replicas are in `state`.
-    #[doc(hidden)]
     pub fn nodes_in(&self, state: ReplicaState) -> impl Iterator<Item = NodeId> {
         self.replicas.iter().filter(move |it| it.state == state).map(|it| it.id.node())
     }

@@ -187,7 +187,6 @@ pub fn topic_setting_names() -> Vec<&'static str> {
 }
 
 /// Returns [`topic_setting_names`], followed by the names of the settings that only topics have.
-#[doc(hidden)]
 pub fn all_topic_setting_names() -> Vec<&'static str> {
     let ours = [CLEANUP, KEY_INDEX, RECORD_BYTES, LOCAL_RETENTION, LOCAL_RETENTION_BYTES];
     let own = [&ours[..], &COMPACTION_SETTINGS, &RECORD_RULE_SETTINGS].concat();

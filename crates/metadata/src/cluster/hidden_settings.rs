@@ -70,7 +70,6 @@ impl TopicSettings {
 impl Catalogue {
     /// Returns whether a topic may hold records from before protocol 17, because it existed at the upgrade or comes from a
     /// backup. Returns `None` before that upgrade, and for an unknown topic.
-    #[doc(hidden)]
     pub fn is_upgraded_topic(&self, topic: TopicId, recoveries: &Recoveries) -> Option<bool> {
         if !self.supports(Feature::UpgradedTopics) {
             return None;

@@ -76,7 +76,6 @@ impl Catalogue {
     /// registered services do without a replica that would give one zone half of the votes.
     ///
     /// Stored moves are replayed with these numbers, so a change of them needs a new cluster protocol.
-    #[doc(hidden)]
     pub fn replica_goals(&self) -> ReplicaGoals {
         let active: Vec<_> = self.active_nodes().map(|(id, _)| id).collect();
         // An older node would report the smaller number as a lack of replicas.

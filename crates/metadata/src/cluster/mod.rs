@@ -12,18 +12,13 @@ mod compaction;
 mod damage;
 mod hidden_settings;
 mod internal_topics;
-#[doc(hidden)]
 pub mod kafka_ranges;
-#[doc(hidden)]
 pub mod options;
-#[doc(hidden)]
 pub mod overrides;
 mod placement;
-#[doc(hidden)]
 pub mod planner;
 mod quotas;
 mod record;
-#[doc(hidden)]
 pub mod recovery;
 mod replay;
 mod restoring;
@@ -32,10 +27,8 @@ mod tables;
 mod tiering;
 mod topic_settings;
 mod users;
-#[doc(hidden)]
 pub mod view;
 mod voters;
-#[doc(hidden)]
 pub mod zone_tolerance;
 
 pub use access::{Access, AccessChange, OnBehalf};
@@ -55,10 +48,7 @@ pub use damage::{DAMAGED_LABEL, damaged_label};
 pub use hidden_settings::is_hidden_setting;
 pub use internal_topics::INTERNAL_REPLICATION_MIN;
 pub use internal_topics::{GROUPS_SERVICE, QUEUE_SERVICE, TRANSACTIONS_SERVICE};
-pub use placement::{
-    CLUSTER_NODES_MAX, CONTROLLER_VOTERS_MAX, NodeLiveness, lost_without, next_step, plan,
-    plan_with,
-};
+pub use placement::{CLUSTER_NODES_MAX, CONTROLLER_VOTERS_MAX, lost_without};
 pub use quotas::{
     ANONYMOUS_USER, ByteRates, Flow, QUOTAS_MAX, QuotaChange, RateChange, UserQuotas,
 };
@@ -78,17 +68,6 @@ pub use topic_settings::{
 };
 pub use users::{SEED_BYTES, USERS_MAX, User, UserChange, Users, check_user_name};
 pub use voters::{controller_group, controller_members};
-
-// These aliases keep the names that the types had in earlier releases.
-#[doc(hidden)]
-pub use GroupReport as GroupNews;
-#[doc(hidden)]
-pub use NodeLiveness as Sight;
-#[doc(hidden)]
-pub use NodeReport as NodeSelf;
-
-#[doc(hidden)]
-pub use crate::deprecated::cluster::*;
 
 #[cfg(test)]
 mod tests;

@@ -1,7 +1,7 @@
 //! The options of the whole cluster that change without a restart, and the records that change them.
 //!
-//! The catalogue's types are part of the stable public API and cannot grow. The options are therefore stored with the
-//! [`Users`](super::Users), and [`ControllerRecord`] extends the kinds of record in the controller's log.
+//! The options are stored with the [`Users`](super::Users), and [`ControllerRecord`] extends the kinds of record
+//! in the controller's log.
 
 use super::access::OnBehalf;
 use super::catalogue::Catalogue;

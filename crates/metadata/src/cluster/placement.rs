@@ -1,10 +1,6 @@
-//! The fixed rule by which the catalogue places new partitions, the limits of placement, and the planner's entry points
-//! for callers that know only which nodes are alive.
+//! The fixed rule by which the catalogue places new partitions, and the limits of placement.
 
-use super::balance::{BalanceParameters, ClusterBalancingMode};
 use super::catalogue::{Catalogue, Node, NodeState, Placement, ReplicaState};
-use super::command::Command;
-use super::planner::PlannerInputs;
 use duramen_model::{GroupId, NodeId, ReplicaId};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,43 +10,6 @@ pub const CONTROLLER_VOTERS_MAX: usize = 7;
 pub const CLUSTER_NODES_MAX: usize = 64;
 /// The node label that names a node's rack. The planner spreads each partition's replicas across racks.
 const RACK: &str = "rack";
-
-/// The nodes, grouped by whether they are reachable, as input for planning the placement of replicas.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct NodeLiveness {
-    /// Nodes that are alive.
-    pub alive: BTreeSet<NodeId>,
-    /// Nodes that became unreachable only recently. They get no new replicas, but remain preferred leaders.
-    pub doubtful: BTreeSet<NodeId>,
-    /// Nodes that have been unreachable for so long that they should be removed.
-    pub given_up: BTreeSet<NodeId>,
-}
-
-/// Returns the next step towards a balanced placement, or `None` if the placement is balanced or no step is possible
-/// now.
-pub fn next_step(catalogue: &Catalogue, liveness: &NodeLiveness) -> Option<Command> {
-    plan(catalogue, liveness, 1).pop()
-}
-
-/// Returns up to `steps_max` consecutive steps towards a balanced placement that can be taken now.
-pub fn plan(catalogue: &Catalogue, liveness: &NodeLiveness, steps_max: usize) -> Vec<Command> {
-    plan_with(catalogue, liveness, &BTreeSet::new(), &ClusterBalancingMode::All.into(), steps_max)
-}
-
-/// Like [`plan`], with all repairs but only as much balancing as `balance` allows. `unwritable` has the nodes whose
-/// disks are full or have stalled.
-pub fn plan_with(
-    catalogue: &Catalogue,
-    liveness: &NodeLiveness,
-    unwritable: &BTreeSet<NodeId>,
-    balance: &BalanceParameters,
-    steps_max: usize,
-) -> Vec<Command> {
-    let inputs = PlannerInputs::from_liveness(catalogue, liveness, unwritable);
-    let mut steps = inputs.plan(catalogue, balance, steps_max);
-    steps.truncate(steps_max);
-    steps
-}
 
 /// Returns the Raft groups that would lose their majority if `node` were removed now, because too few of their voters
 /// are alive on other nodes.
@@ -127,7 +86,6 @@ impl NodeLoads {
 
 impl Catalogue {
     /// Counts the zones that these nodes span. All nodes without a zone together count as one.
-    #[doc(hidden)]
     pub fn zone_count(&self, nodes: &[NodeId]) -> usize {
         let zones: BTreeSet<_> = nodes.iter().map(|node| rack(self.nodes.get(node))).collect();
         zones.len()

@@ -1,5 +1,4 @@
-//! Quotas on the bytes per second that each user may write and read at one node. They are stored with the [`Users`],
-//! because the catalogue's types are part of the stable public API and cannot gain fields.
+//! Quotas on the bytes per second that each user may write and read at one node. They are stored with the [`Users`].
 //!
 //! [`Users`]: super::Users
 

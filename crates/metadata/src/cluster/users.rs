@@ -186,25 +186,21 @@ impl Users {
         Ok(())
     }
 
-    #[doc(hidden)]
     pub fn options(&self) -> &ClusterOptions {
         &self.options
     }
 
-    #[doc(hidden)]
     pub fn recoveries(&self) -> &Recoveries {
         &self.options.recoveries
     }
 
     /// Returns the users and options that a cluster restored from this one starts with.
-    #[doc(hidden)]
     #[must_use]
     pub fn for_new_cluster(&self) -> Self {
         Self { options: Box::new(self.options.for_new_cluster()), ..self.clone() }
     }
 
     /// Records offsets that a recovery has skipped, for a cluster that is being built.
-    #[doc(hidden)]
     pub fn inherit_gap(&mut self, group: GroupId, gap: Range<Offset>) {
         self.options.recoveries.inherited_gaps.entry(group.raw()).or_default().push(gap);
         self.generation += 1;

@@ -74,7 +74,6 @@ impl BatchBuilder {
     ///
     /// # Panics
     /// Panics if no producer has been set.
-    #[doc(hidden)]
     #[must_use]
     pub fn transactional(self) -> Self {
         assert!(self.producer.is_some(), "a transaction needs a producer");

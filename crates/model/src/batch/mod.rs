@@ -34,22 +34,14 @@ pub use builder::BatchBuilder;
 pub use compression::{Compression, UnknownCompressionName};
 pub use error::BatchError;
 pub use header::{BatchHeader, Batches, batches, stamp, verify_crc};
-#[doc(hidden)]
 pub use imported::imported;
 pub use producer::{BatchFacts, Producers, producers_of, sequence_after};
 pub use records::{Records, records};
-#[doc(hidden)]
-#[doc(hidden)]
 pub use shape::{RecordShape, each_shape};
-#[doc(hidden)]
 pub use sieve::{DecompressedBatch, RawRecord};
-#[doc(hidden)]
 pub use transaction::{BatchKind, Marker, OpenTransaction, ProducerBatch, producer_batches};
 pub use valid::validate_transactional;
 pub use valid::{ValidBatches, receive, validate};
-
-#[doc(hidden)]
-pub use crate::deprecated::batch::*;
 
 /// The size of a batch header, which precedes the first record.
 pub const HEADER_BYTES: usize = 61;

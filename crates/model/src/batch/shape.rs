@@ -67,7 +67,6 @@ impl ValidBatches {
     ///
     /// # Errors
     /// Fails if a batch exceeds `limits`.
-    #[doc(hidden)]
     pub fn find_misshapen(
         &self,
         limits: &BatchLimits,

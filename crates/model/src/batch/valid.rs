@@ -234,14 +234,12 @@ impl ValidBatches {
     }
 
     /// Like `producers`, but includes markers and reports the kind of each batch.
-    #[doc(hidden)]
     pub fn producer_batches(&self) -> impl Iterator<Item = ProducerBatch> + use<> {
         let has_any = self.has_producers || self.has_transactions;
         has_any.then(|| producer_batches(&self.bytes)).into_iter().flatten()
     }
 
     /// Returns whether any batch is transactional or a transaction marker.
-    #[doc(hidden)]
     pub fn has_transactions(&self) -> bool {
         self.has_transactions
     }
@@ -265,7 +263,6 @@ impl ValidBatches {
 
     /// Gives all records the time of their append, as Kafka's `LogAppendTime` does. Works in place, or on a copy if
     /// the bytes are shared.
-    #[doc(hidden)]
     pub fn with_append_time(self, now: Timestamp) -> Self {
         let mut bytes = BytesMut::from(self.bytes);
         let mut at = 0;

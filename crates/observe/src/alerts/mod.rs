@@ -31,9 +31,6 @@ use super::metrics::{Snapshot, catalogue};
 use duramen_model::{NodeId, Timestamp, TopicName};
 use std::collections::{BTreeMap, VecDeque};
 
-#[doc(hidden)]
-pub use crate::deprecated::alerts::*;
-
 /// The maximum number of resolved alerts that are kept.
 const RESOLVED_MAX: usize = 100;
 

@@ -17,9 +17,6 @@ use parking_lot::{Mutex, MutexGuard};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use crate::deprecated::metrics::*;
-
 /// The reason that a partition refused an append request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RefusedFor {

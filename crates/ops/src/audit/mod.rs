@@ -35,9 +35,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-#[doc(hidden)]
-pub use crate::deprecated::audit::*;
-
 /// The log's directory, below the data directory.
 pub const DIRECTORY: &str = "audit";
 const CURRENT_FILE: &str = "current.jsonl";

@@ -23,9 +23,6 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use crate::deprecated::crash::*;
-
 /// The maximum number of reports that wait to be written.
 const QUEUE_MAX: usize = 16;
 /// The minimum time between two reports for the same actor and kind of event (exit or quarantine).
@@ -61,11 +58,6 @@ pub struct CrashStore {
     weak_self: Weak<Self>,
     state: Mutex<CrashReportWriterState>,
 }
-
-// `CrashStore` implemented the unwind safety traits in released versions, so it must keep them. They are sound because
-// a panic leaves its locks usable.
-impl std::panic::RefUnwindSafe for CrashStore {}
-impl std::panic::UnwindSafe for CrashStore {}
 
 #[derive(Debug, Default)]
 struct CrashReportWriterState {

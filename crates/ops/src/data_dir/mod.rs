@@ -32,7 +32,6 @@ mod tests;
 
 pub use cluster::{Cluster, MirrorOf, remove_empty};
 pub use error::DataDirError;
-#[doc(hidden)]
 pub use ownership::check_ownership;
 pub use replicas::{ReplicaRecord, Replicas, ReplicasChange};
 
@@ -49,15 +48,11 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-#[doc(hidden)]
-pub use crate::deprecated::data_dir::*;
-
 /// The newest data directory format that this build reads. A directory is upgraded to this format when its cluster
 /// moves to protocol version 17, so that older binaries refuse to open it. An older binary would reject that protocol's
 /// metadata commands on replay, and its incomplete catalogue would make it delete replicas and records that must stay.
 pub const FORMAT_VERSION: u32 = 4;
 /// The format of protocol versions 7 to 16, and the first that may have a journal, cold files and transactions.
-#[doc(hidden)]
 pub const JOURNAL_FORMAT_VERSION: u32 = 3;
 /// The format version of a new data directory, and the first version that supports clusters. A version 1 directory is
 /// upgraded before its node joins a cluster. This locks out binaries that know only version 1, which would ignore the
@@ -101,10 +96,6 @@ impl Drop for DataDirLock {
         let _ = flock(&self.0, FlockOperation::Unlock);
     }
 }
-
-// `DataDir` implemented this trait in released versions, so it must keep it. It is sound because a panic leaves its
-// locks usable.
-impl std::panic::RefUnwindSafe for DataDir {}
 
 /// The content of `ports.json`: where a running node listens.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -160,7 +151,6 @@ impl DataDir {
 
     /// Returns whether the format version is at least `wanted`. Never blocks, and may return `false` while another
     /// thread uses the version.
-    #[doc(hidden)]
     pub fn has_format(&self, wanted: u32) -> bool {
         self.version.try_lock().is_some_and(|known| *known >= wanted)
     }
@@ -174,14 +164,6 @@ impl DataDir {
             *known = wanted;
         }
         Ok(())
-    }
-
-    /// Like [`DataDir::write_addresses`], for the gRPC and HTTP ports only.
-    ///
-    /// # Errors
-    /// Fails if `ports.json` cannot be written.
-    pub fn write_ports(&self, rpc: SocketAddr, http: SocketAddr) -> Result<(), DataDirError> {
-        self.write_addresses([("rpc", rpc), ("http", http)].into())
     }
 
     /// Atomically writes the node's listening addresses to `ports.json`. Blocks on disk I/O.
@@ -266,7 +248,6 @@ pub fn read_cluster_and_replicas(path: &Path) -> Result<(Option<Cluster>, Replic
 }
 
 /// Returns whether `path` is an initialised data directory, without validating it. Blocks on disk I/O.
-#[doc(hidden)]
 pub fn is_initialised(path: &Path) -> bool {
     path.join(VERSION).is_file()
 }

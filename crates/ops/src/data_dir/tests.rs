@@ -165,7 +165,7 @@ fn ports_are_published_whole_and_a_killed_nodes_ports_are_forgotten() {
     drop(data_dir);
     let reopened = DataDir::open(base.path()).unwrap();
     assert!(!base.path().join("ports.json").exists(), "the ports were a dead node's");
-    reopened.write_ports(rpc, http).unwrap();
+    reopened.write_addresses([("rpc", rpc), ("http", http)].into()).unwrap();
     reopened.remove_ports();
     assert!(!base.path().join("ports.json").exists());
 }

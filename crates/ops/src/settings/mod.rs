@@ -41,9 +41,6 @@ pub use store::StoreEndpoint;
 pub use tls::ClientCertificates;
 pub use value::{ByteSize, LogFormat, Url, Value, parse_duration, show_duration};
 
-#[doc(hidden)]
-pub use crate::deprecated::settings::*;
-
 impl NodeSettings {
     /// Returns the node's display name: `name`, or else the host name.
     pub fn shown_name(&self) -> String {

@@ -6,7 +6,6 @@
 
 mod files;
 mod otlp;
-#[doc(hidden)]
 pub mod pb;
 pub mod process;
 
@@ -25,9 +24,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, timeout};
-
-#[doc(hidden)]
-pub use crate::deprecated::telemetry::*;
 
 /// The maximum number of spans queued for the exporter.
 const QUEUE_MAX: usize = 4096;

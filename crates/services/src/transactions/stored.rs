@@ -100,7 +100,6 @@ pub(crate) fn after_recovery(value: &[u8]) -> Option<Bytes> {
 }
 
 /// Decodes and re-encodes a value, for fuzzing. Returns `None` if the value is unreadable.
-#[doc(hidden)]
 pub fn reencode(stored: &[u8]) -> Option<Bytes> {
     read(stored).as_ref().map(encode_entry)
 }

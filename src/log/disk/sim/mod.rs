@@ -222,7 +222,6 @@ impl SimDisk {
     }
 
     /// Like [`SimDisk::hold_syncs`], but for reads.
-    #[doc(hidden)]
     pub fn hold_reads(&self) -> SyncHold {
         let hold = SyncHold::new();
         *self.shared.read_hook() = Some(hold.hook());

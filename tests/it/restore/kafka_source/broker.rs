@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use duramen::log::batch::BatchBuilder;
-use duramen::model::{Offset, Record, Timestamp};
+use duramen_model::{Offset, Record, Timestamp};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::describe_configs_response::{

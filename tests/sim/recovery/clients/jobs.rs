@@ -8,7 +8,7 @@ use crate::rights::client_options;
 use crate::story;
 use crate::workloads::queue::QueueClient;
 use crate::workloads::{Step, Workload};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::QUEUE_SERVICE;
 use duramen_sim::elapsed;
 use std::cell::{Cell, RefCell};

@@ -12,7 +12,7 @@ use crate::rights::client_options;
 use crate::workloads::{Restored, Step, Workload, report};
 use crate::{knobs, story};
 use duramen::tiering::TieredObject;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_sim::elapsed;
 use futures_util::future::join_all;
 use std::cell::Cell;

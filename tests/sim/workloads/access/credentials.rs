@@ -7,13 +7,13 @@ use crate::operator::{apply_change, unless_it_is_gone};
 use crate::{rights, story};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use duramen::model::{Clock, SystemClock, Timestamp};
 use duramen::testing::Chance;
-use duramen::wire::client::Admin;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::Admin;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::{
     RequiredTokenClaims, SigningKeys, TokenSigningAlgorithm, new_token,
 };
+use duramen_model::{Clock, SystemClock, Timestamp};
 use duramen_sim::elapsed;
 use std::cell::Cell;
 use std::rc::Rc;

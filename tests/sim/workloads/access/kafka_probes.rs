@@ -5,7 +5,7 @@ use super::probes::{Decision, Probe, Request};
 use super::{ABSENT, GROUP, OTHER_TOPIC, TOPIC};
 use crate::kafka::{Client, Target, frame_of, group_id, response_in, subscription, topic_name};
 use duramen::log::batch::BatchBuilder;
-use duramen::model::{Record, Timestamp};
+use duramen_model::{Record, Timestamp};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{self, StrBytes};

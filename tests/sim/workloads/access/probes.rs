@@ -5,7 +5,7 @@
 use super::model::Requirement;
 use super::{ABSENT, Features, GROUP, NAMESPACE, OTHER_TOPIC, TOPIC, kafka_probes};
 use bytes::Bytes;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use prost::Message;
 
 /// Whether a node permitted a request, or `None` if the response does not tell.

@@ -9,8 +9,8 @@ use crate::kafka::{frame_of, response_in};
 use crate::node::{self, Port};
 use crate::rights::{application_options, options_of};
 use bytes::Bytes;
-use duramen::wire::client::ClientOptions;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::ClientOptions;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::scram::{Scram, ScramClient};
 use duramen_sim::elapsed;
 use kafka_protocol::messages::{

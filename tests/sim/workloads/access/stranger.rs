@@ -7,7 +7,7 @@ use crate::cluster::{ANSWER_MAX, Cluster};
 use crate::plan::pick;
 use crate::story;
 use duramen::testing::Chance;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use prost::Message;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};

@@ -22,8 +22,8 @@ use duramen::backup::{
     self, ClusterBackupOptions, ClusterRestoreOptions, LatestBackupDownloader, ProgressReporter,
     VerifyDepth,
 };
-use duramen::model::TopicName;
 use duramen::testing::Chance;
+use duramen_model::TopicName;
 use duramen_sim::{Machine, PowerCutDataLoss, elapsed};
 use duramen_store::Store;
 use std::cell::{Cell, RefCell};

@@ -3,7 +3,7 @@
 //! The partition has a single idempotent producer, so each record's offset is known before it is sent. Every record
 //! that a read lacks must therefore have a reason to be gone.
 
-use duramen::model::Record;
+use duramen_model::Record;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 use super::checks::{
     AS_SENT, FullRead, Guarantees, LAST_VALUE, MIN_LAG, TOMBSTONE_KEPT, Write, check,
 };
-use duramen::model::Record;
+use duramen_model::Record;
 use std::time::Duration;
 
 /// The keys and values, all of which are written at time zero.

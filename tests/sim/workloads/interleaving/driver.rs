@@ -12,9 +12,9 @@ use crate::plan::pick;
 use crate::workloads::{ensure, report};
 use crate::{settings_changes, story};
 use duramen::log::batch::Compression;
-use duramen::model::{Clock, Record, SystemClock};
 use duramen::testing::Chance;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_model::{Clock, Record, SystemClock};
 use std::rc::Rc;
 use tokio::time::timeout;
 

@@ -1,7 +1,7 @@
 //! The exact state of the partitions and groups, and the rules for what a reader may find in them.
 
 use crate::workloads::{CheckResult, ensure};
-use duramen::model::Record;
+use duramen_model::Record;
 use std::collections::BTreeMap;
 use std::ops::Range;
 

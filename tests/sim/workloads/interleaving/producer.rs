@@ -4,7 +4,7 @@
 use super::offsets::metadata_of;
 use crate::kafka::{Answered, Client, Target, group_id, topic_name};
 use duramen::log::batch::{BatchBuilder, Compression};
-use duramen::model::Record;
+use duramen_model::Record;
 use kafka_protocol::messages::*;
 use std::collections::BTreeMap;
 

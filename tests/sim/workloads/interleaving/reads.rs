@@ -10,10 +10,10 @@ use crate::rights::client_options;
 use crate::workloads::{CheckResult, ensure, report};
 use bytes::Bytes;
 use duramen::log::batch::{self, BatchLimits};
-use duramen::model::Offset;
 use duramen::testing::Chance;
-use duramen::wire::client::{self as grpc, ClientError, Consistency, FetchOptions};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{self as grpc, ClientError, Consistency, FetchOptions};
+use duramen_model::Offset;
 use std::time::Duration;
 use tokio::time::timeout;
 

@@ -5,7 +5,7 @@ use super::{queue, requests};
 use crate::node::{self, Port};
 use crate::rights::application_options;
 use crate::{cluster, connection};
-use duramen::wire::client::Queue;
+use duramen_client::Queue;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};

@@ -18,7 +18,7 @@ use crate::rights::client_options;
 use crate::story;
 use caller::{Caller, Recorder, Router};
 use duramen::testing::Chance;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use futures_util::future::join_all;
 use history::{Answer, Group, History, NAMESPACE, Partition, RECORDS, RESULTS, Request, Run};
 use roles::Shared;

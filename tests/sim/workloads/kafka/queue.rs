@@ -3,8 +3,8 @@
 use super::caller::{Failure, Outcome};
 use super::history::{Answer, NAMESPACE, RESULTS, Request};
 use crate::connection::{self, Stream};
-use duramen::wire::client::{ClientError, Queue};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{ClientError, Queue};
 use tonic::Code;
 
 /// Short, so that a job whose delivery or acknowledgement was lost comes back soon.

@@ -4,7 +4,7 @@ use super::caller::{Failure, Outcome};
 use super::history::{Answer, Group, Partition, RECORDS, Request};
 use crate::kafka::{self, frame_of, group_id, response_in, subscription, topic_name};
 use duramen::log::batch::{self, BatchBuilder, BatchLimits};
-use duramen::model::{Record, Timestamp};
+use duramen_model::{Record, Timestamp};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;

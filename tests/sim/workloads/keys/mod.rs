@@ -15,10 +15,8 @@ use crate::rights::client_options;
 use crate::story;
 use bytes::Bytes;
 use duramen::testing::Chance;
-use duramen::wire::client::{
-    Client, ClientError, ClusterClient, ClusterOptions, Condition, Written,
-};
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::{Client, ClientError, ClusterClient, ClusterOptions, Condition, Written};
 use duramen_sim::elapsed;
 use futures_util::StreamExt;
 use futures_util::future::{join, join_all, join5};
@@ -356,7 +354,7 @@ impl Table {
                 Written::Stored {
                     version: None,
                     partition: it.partition,
-                    offset: duramen::model::Offset(it.offset),
+                    offset: duramen_model::Offset(it.offset),
                 }
             } else {
                 Written::Conflict { current: Some(it.version) }
@@ -378,7 +376,7 @@ impl Table {
     async fn follow(&self, chance: &mut Chance) {
         let connect = async || {
             let addresses: Vec<_> = self.cluster.nodes().into_iter().map(rpc_address).collect();
-            let client = duramen::wire::client::ClientOptions {
+            let client = duramen_client::ClientOptions {
                 connect_timeout: Duration::from_secs(1),
                 ..client_options()
             };

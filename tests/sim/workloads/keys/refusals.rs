@@ -5,7 +5,7 @@ use crate::cluster::Cluster;
 use crate::kafka::{Client, Target, topic_name};
 use crate::workloads::{ensure, report};
 use duramen::log::batch::BatchBuilder;
-use duramen::model::{Clock, Record, SystemClock, partition_of_key};
+use duramen_model::{Clock, Record, SystemClock, partition_of_key};
 use kafka_protocol::messages::*;
 use std::rc::Rc;
 

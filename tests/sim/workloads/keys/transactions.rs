@@ -4,8 +4,8 @@ use super::history::Fate;
 use super::{PARTITIONS, TOPIC, Table, key_bytes};
 use crate::kafka::{Answered, Client};
 use crate::workloads::single_transaction::SingleTransaction;
-use duramen::model::{Clock, Record, SystemClock, partition_of_key};
 use duramen::testing::Chance;
+use duramen_model::{Clock, Record, SystemClock, partition_of_key};
 use duramen_sim::elapsed;
 use std::time::Duration;
 

@@ -2,8 +2,8 @@
 
 use crate::plan::pick;
 use duramen::log::batch::Compression;
-use duramen::model::{Clock, Header, Record, SystemClock, Timestamp};
 use duramen::testing::Chance;
+use duramen_model::{Clock, Header, Record, SystemClock, Timestamp};
 
 pub const SEGMENT_BYTES: usize = 64 << 10;
 pub const RETENTION_BYTES: usize = 128 << 10;

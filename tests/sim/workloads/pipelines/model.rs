@@ -3,7 +3,7 @@
 //! their records.
 
 use super::features::{RETENTION_BYTES, Retention, SEGMENT_BYTES};
-use duramen::model::Record;
+use duramen_model::Record;
 use std::collections::BTreeMap;
 
 pub const STORED_ONCE: &str = "a batch is stored once";

@@ -4,7 +4,7 @@ use super::features::{Retention, SEGMENT_BYTES};
 use super::model::{
     AS_SENT, CheckResult, LOOKUP, ONE_PER_OFFSET, PartitionModel, REMOVAL, STORED_ONCE,
 };
-use duramen::model::{Record, Timestamp};
+use duramen_model::{Record, Timestamp};
 
 const TIMESTAMPS: [i64; 5] = [10, 30, 20, 40, 50];
 

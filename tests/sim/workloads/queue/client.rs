@@ -3,7 +3,7 @@
 use crate::cluster::{ANSWER_MAX, Cluster, connect};
 use crate::rights::client_options;
 use crate::story::PendingOperation;
-use duramen::wire::client::{ClientError, Queue};
+use duramen_client::{ClientError, Queue};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::Code;

@@ -2,8 +2,8 @@
 //! to a single client that knows the outcome of all its requests.
 
 use crate::workloads::{CheckResult, ensure};
-use duramen::wire::pb::duramen::v1 as pb;
 use duramen_api::queue::LEASE_ENDED;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use pb::settled_message::Verdict;
 use std::collections::BTreeMap;
 use std::time::Duration;

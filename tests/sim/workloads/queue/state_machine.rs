@@ -5,8 +5,8 @@ use crate::plan::pick;
 use crate::state_machines::{Driver, ModelRun, expect_equal, pick_recent};
 use crate::workloads::report;
 use duramen::testing::Chance;
-use duramen::wire::pb::duramen::v1 as pb;
 use duramen_api::queue::*;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_services::queue::{
     MessageLeasedFromShard, QueueShard, QueueShardRequest as Request,
     QueueShardResponse as Response,

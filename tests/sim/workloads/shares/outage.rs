@@ -9,7 +9,7 @@ use crate::kafka::{Client, Target};
 use crate::rights::client_options;
 use crate::story::{self, PendingOperation};
 use duramen::log::batch::BatchBuilder;
-use duramen::model::{Clock, Record, SystemClock};
+use duramen_model::{Clock, Record, SystemClock};
 use duramen_sim::elapsed;
 use std::collections::BTreeSet;
 use std::rc::Rc;

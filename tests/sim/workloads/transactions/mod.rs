@@ -21,7 +21,7 @@ use crate::state_machines::committed_offsets::CommittedOffsetsRun;
 use crate::state_machines::transactional_id::TransactionalIdRun;
 use crate::{knobs, state_machines, story};
 use duramen::testing::Chance;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_sim::elapsed;
 use history::{Commit, History, OUTPUTS, Run};
 use reader::{INPUT, OUTPUT, Reader};

@@ -5,7 +5,7 @@ use super::history::{Commit, History, OUTPUTS, Output, Transaction};
 use super::reader::{self, INPUT, Isolation, LOOK_INTERVAL, OUTPUT, group_of};
 use crate::kafka::{Answered, Client, Target, group_id, subscription, topic_name};
 use duramen::log::batch::BatchBuilder;
-use duramen::model::{Clock, Record, SystemClock};
+use duramen_model::{Clock, Record, SystemClock};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::*;
 use std::cell::RefCell;

@@ -6,9 +6,9 @@ use crate::kafka::requests::{self, LATEST};
 use crate::kafka::{Answered, Client, Target};
 use crate::rights::client_options;
 use duramen::log::batch::{self, BatchLimits};
-use duramen::model::Offset;
 use duramen::testing::Chance;
-use duramen::wire::client::{self as grpc, ClientError, FetchOptions};
+use duramen_client::{self as grpc, ClientError, FetchOptions};
+use duramen_model::Offset;
 use std::cell::RefCell;
 use std::time::Duration;
 

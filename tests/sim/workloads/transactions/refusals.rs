@@ -8,7 +8,7 @@ use crate::cluster::{ANSWER_MAX, connect};
 use crate::kafka::Answered;
 use crate::rights::client_options;
 use crate::story;
-use duramen::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use kafka_protocol::error::ResponseError as Code;
 use tokio::time::timeout;
 

@@ -24,9 +24,6 @@ use std::ops::Range;
 use std::pin::Pin;
 use std::time::Duration;
 
-#[doc(hidden)]
-pub use crate::deprecated::groups_share::*;
-
 /// The protocol type that group listings show for share groups.
 pub const PROTOCOL_TYPE: &str = "share";
 /// The maximum number of partitions for which a share group keeps state.

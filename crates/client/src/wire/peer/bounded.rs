@@ -17,7 +17,6 @@ const INTRODUCTION_BYTES_MAX: usize = 16 << 10;
 /// The maximum size in bytes of a request to join the cluster.
 const JOIN_BYTES_MAX: usize = 256 << 10;
 /// The maximum size in bytes of a command that one node forwards to another. It may hold a whole access policy.
-#[doc(hidden)]
 pub const COMMAND_BYTES_MAX: usize = 8 << 20;
 /// The maximum size in bytes of a request to change the catalogue.
 const CHANGE_BYTES_MAX: usize = COMMAND_BYTES_MAX + (64 << 10);

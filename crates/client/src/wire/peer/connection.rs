@@ -19,7 +19,6 @@ pub const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The gRPC metadata key for the number that tells a node's processes apart. A process that sends it responds with a
 /// frame whenever an acknowledgement repeats the previous count.
-#[doc(hidden)]
 pub const PROCESS_HEADER: &str = "duramen-process";
 /// The gRPC metadata key with which a node's response offers to accept a second stream for entries, and to read
 /// `PeerFrame.parts` and `PeerFrame.wants_ack`.
@@ -124,7 +123,6 @@ impl PeerClient {
     }
 
     /// Sends `process` as the [`PROCESS_HEADER`] of each call.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_process(self, process: u32) -> Self {
         Self { process: Some(process), ..self }

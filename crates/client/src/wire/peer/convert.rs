@@ -212,7 +212,6 @@ pub fn commit_from_pb(notice: pb::CommitNotice) -> Result<CommitNotice, PeerWire
 }
 
 /// Converts a node's heartbeat to protobuf.
-#[doc(hidden)]
 pub fn heartbeat_to_pb(heartbeat: NodeHeartbeat) -> pb::NodeHeartbeat {
     let millis = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
     let silent_leaders = heartbeat
@@ -227,7 +226,6 @@ pub fn heartbeat_to_pb(heartbeat: NodeHeartbeat) -> pb::NodeHeartbeat {
 ///
 /// # Errors
 /// Fails if a group id is invalid.
-#[doc(hidden)]
 pub fn heartbeat_from_pb(heartbeat: pb::NodeHeartbeat) -> Result<NodeHeartbeat, PeerWireError> {
     let mut silent_leaders = BTreeMap::new();
     for pb::SilentLeader { group: raw, silent_ms } in heartbeat.silent_leaders {

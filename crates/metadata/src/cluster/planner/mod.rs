@@ -23,15 +23,14 @@ use super::balance::{BalanceParameters, ClusterBalancingMode, Tolerance};
 use super::catalogue::{Catalogue, Node, NodeState, Placement, Replica, ReplicaState, Topic};
 use super::command::Command;
 use super::overrides::PartitionPin;
-use super::placement::{NodeLiveness, NodeLoads, lost_without, rack};
-use super::view::{ClusterSnapshot, NodeSelfReportedHealth, NodeView, Reachability};
+use super::placement::{NodeLoads, lost_without, rack};
+use super::view::{ClusterSnapshot, NodeView};
 use duramen_model::{GroupId, NodeId, TopicId};
 use joint_changes::may_need_joined_step;
 use space::{DiskLoads, PartitionSizes};
 use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 /// What the planner knows besides the catalogue.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -44,26 +43,6 @@ pub struct PlannerInputs {
 }
 
 impl PlannerInputs {
-    /// Describes a cluster whose nodes report nothing but whether their disks are full.
-    pub(super) fn from_liveness(
-        catalogue: &Catalogue,
-        liveness: &NodeLiveness,
-        unwritable: &BTreeSet<NodeId>,
-    ) -> Self {
-        let members = catalogue.nodes.iter().map(|(id, entry)| {
-            let is_alive = liveness.alive.contains(id);
-            let reachability = if is_alive { Reachability::Reachable } else { Reachability::Down };
-            let is_disk_full = unwritable.contains(id);
-            let condition = Arc::new(NodeSelfReportedHealth { is_disk_full, ..Default::default() });
-            (*id, NodeView { condition, sends_status: false, ..NodeView::of(entry, reachability) })
-        });
-        Self {
-            snapshot: members.collect(),
-            doubtful: liveness.doubtful.clone(),
-            given_up: liveness.given_up.clone(),
-        }
-    }
-
     /// Returns up to `steps_max` consecutive steps that can be taken now: all repairs, and as much balancing as
     /// `balance` allows. Only the steps of one joint change can exceed the limit, because they must be stored together.
     pub fn plan(

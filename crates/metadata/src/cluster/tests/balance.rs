@@ -33,7 +33,8 @@ impl SimulatedController {
         while taken.len() < 5_000 {
             self.world.groups_follow();
             let CatalogueHarness { catalogue, liveness, .. } = &mut self.world;
-            let scope = self.balancer.update(catalogue, liveness, self.now);
+            let inputs = PlannerInputs::from_liveness(catalogue, liveness, &BTreeSet::new());
+            let scope = self.balancer.update(catalogue, &inputs, self.now);
             let balance = BalanceParameters { scope, usage: self.usage.clone() };
             let Some(step) = plan_with(catalogue, liveness, &BTreeSet::new(), &balance, 1).pop()
             else {

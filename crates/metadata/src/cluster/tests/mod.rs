@@ -9,6 +9,7 @@ mod explicit_assignment;
 mod hidden_settings;
 mod internal_topics;
 mod joint_changes;
+mod liveness;
 mod overrides;
 mod placement;
 mod random_clusters;
@@ -17,6 +18,7 @@ mod reporting_cluster;
 mod restoring;
 mod zones_and_bytes;
 
+use self::liveness::{NodeLiveness, next_step, plan, plan_with};
 use super::planner::{PlacementPlanner, PlannerInputs};
 use super::*;
 use duramen_model::{GroupId, NodeId, ReplicaId, Term, TopicName};

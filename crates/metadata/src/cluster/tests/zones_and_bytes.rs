@@ -232,7 +232,7 @@ fn a_cluster_that_was_placed_by_counts_and_is_even_moves_nothing() {
         cluster.settle_with(ClusterBalancingMode::Leaders);
         let mut balancer = Balancer::default();
         for now in [Duration::ZERO, 2 * BALANCE_AFTER] {
-            let mode = balancer.update_with(&cluster.catalogue, &cluster.inputs(), now);
+            let mode = balancer.update(&cluster.catalogue, &cluster.inputs(), now);
             assert_eq!(cluster.settle_with(mode), [], "{zones}");
         }
     }

@@ -32,7 +32,6 @@ impl NodeStatusReport {
     }
 
     /// Returns the learners that have finished their copies, in all groups that the node leads.
-    #[doc(hidden)]
     pub fn caught_up_learners(&self) -> impl Iterator<Item = ReplicaId> {
         self.replicas.values().flat_map(|replica| &replica.caught_up_learners).copied()
     }

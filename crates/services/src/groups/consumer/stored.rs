@@ -132,7 +132,6 @@ pub(super) fn read_member(value: Bytes) -> Result<ConsumerMemberState, Unreadabl
 }
 
 /// Decodes and re-encodes a member record, for fuzzing. Returns `None` if the record is unreadable.
-#[doc(hidden)]
 pub fn reencode_member(stored: &[u8]) -> Option<Bytes> {
     read_member(Bytes::copy_from_slice(stored)).ok().as_ref().map(encode_member)
 }
