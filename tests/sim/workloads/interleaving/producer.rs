@@ -115,7 +115,7 @@ impl Producer {
             .with_producer_id(self.id.into())
             .with_producer_epoch(self.epoch)
             .with_group_id(group_id(group))
-            .with_generation_id(-1)
+            .with_generation_id_or_member_epoch(-1)
             .with_topics(vec![topic]);
         let target = Target::Group(group.into());
         client

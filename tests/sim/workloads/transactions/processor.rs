@@ -269,7 +269,7 @@ impl Processor {
             .with_producer_epoch(self.epoch)
             .with_group_id(group_id(&group))
             .with_group_instance_id(Some(group.clone().into()))
-            .with_generation_id(self.member.0)
+            .with_generation_id_or_member_epoch(self.member.0)
             .with_member_id(self.member.1.clone().into())
             .with_topics(vec![of.with_name(topic_name(INPUT)).with_partitions(vec![part])]);
         let target = Target::Group(group);

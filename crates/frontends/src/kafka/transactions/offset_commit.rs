@@ -70,7 +70,7 @@ async fn store(
         code => code,
     })?;
     let by = GroupMemberIdentity {
-        generation: args.generation_id,
+        generation: args.generation_id_or_member_epoch,
         member: args.member_id.to_string(),
         instance: args.group_instance_id.as_ref().map(ToString::to_string),
     };

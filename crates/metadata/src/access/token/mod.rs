@@ -307,7 +307,8 @@ impl TokenKeys {
                 Algorithm::EdDSA => DecodingKey::from_ed_der(&bytes),
                 Algorithm::RS256 => DecodingKey::from_rsa_der(&bytes),
                 Algorithm::ES256 => DecodingKey::from_ec_der(&bytes),
-                _ => DecodingKey::from_secret(&bytes),
+                _ => DecodingKey::from_secret(&bytes)
+                    .map_err(|error| keys_error(error.to_string()))?,
             };
             own.keys.push(VerificationKey { kid: jwk.kid, algorithm, key, fingerprint: mark });
         }
@@ -540,7 +541,8 @@ pub fn new_token(
     let jwk = jwk.ok_or_else(|| keys_error("only Ed25519 and HS256 keys sign tokens here"))?;
     let (algorithm, key) = match jwk.algorithm() {
         Some(Algorithm::HS256) => {
-            (Algorithm::HS256, EncodingKey::from_secret(&bytes(jwk, jwk.k.as_ref())?))
+            let key = EncodingKey::from_secret(&bytes(jwk, jwk.k.as_ref())?);
+            (Algorithm::HS256, key.map_err(|error| keys_error(error.to_string()))?)
         }
         _ => (Algorithm::EdDSA, EncodingKey::from_ed_der(&bytes(jwk, jwk.d.as_ref())?)),
     };
