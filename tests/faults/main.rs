@@ -1,8 +1,8 @@
 //! Clusters of real processes under load and faults. They check that the simulated kernel of `tests/sim` hides nothing.
 //!
-//!     cargo test --test faults                       only the tests of the checkers
-//!     cargo test --test faults -- --gate             the subset that gates each change
-//!     cargo test --release --test faults -- --full   all scenarios at their full counts
+//!     cargo test --test faults              only the tests of the checkers
+//!     cargo test --test faults -- --gate    the subset that gates each change
+//!     .ci/nightly faults power-cuts         all episodes, on the release build
 //!     cargo test --test faults -- isolate-leader --episodes 30 --seed 7
 //!
 //! A failing run prints its seed and keeps the nodes' logs and directories.

@@ -3,7 +3,7 @@
 //!
 //!     cargo test --test hostile                                    only the test of the verdict
 //!     cargo test --test hostile -- --gate                          each listener for a quarter of a minute
-//!     cargo test --release --test hostile -- grpc --cpu-seconds 1800
+//!     .ci/check hostile grpc --cpu-seconds 1800                    the release build
 //!     cargo test --test hostile -- http --seconds 20 --seed 7
 //!
 //! A failing run prints its seed and keeps the node's log and directory.

@@ -1,4 +1,4 @@
-//! Says which test finds each injected bug, and runs these tests with their bugs.
+//! Says which test finds each injected bug, and runs these tests with their bugs for `--bugs`.
 
 use crate::faults::FaultKind;
 use crate::options::Options;
@@ -14,11 +14,11 @@ const SWARM_SEEDS: RangeInclusive<u64> = 1..=200;
 /// A test that fails with a bug, and passes without it.
 #[derive(Debug, Clone, Copy)]
 enum Test {
-    /// A script of `regressions/`. `cargo test` also runs it with the bug.
+    /// A script of `regressions/`.
     Script(&'static str),
-    /// These workloads alone, under these kinds of fault. Only `--bugs` runs them.
+    /// These workloads alone, under these kinds of fault.
     Swarm(&'static str, &'static [FaultKind]),
-    /// The swarm with these command-line options. Only `--bugs` runs it.
+    /// The swarm with these command-line options.
     SwarmWith(&'static str),
 }
 
@@ -107,14 +107,6 @@ pub fn find_named(options: &Options) -> bool {
         return false;
     }
     run_all(searches, options)
-}
-
-/// Runs the scripts whose names contain the filter with their bugs. Returns whether each has found its bug.
-pub fn find_scripted(options: &Options) -> bool {
-    let is_selected = |test: &Test| matches!(test, Script(name) if name.contains(&options.filter));
-    let rows = TESTS.iter().filter(|(_, test)| is_selected(test));
-    let searches: Vec<_> = rows.map(|(bug, test)| Search::new(*bug, *test, options)).collect();
-    searches.is_empty() || run_all(searches, options)
 }
 
 /// The progress of the search for one bug.

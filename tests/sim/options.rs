@@ -11,7 +11,7 @@ use std::str::FromStr;
 
 pub const USAGE: &str = "\
 usage: cargo test --test sim -- [OPTIONS]
-Without options it runs the scripts of regressions/, and those of bugs.rs also with their bugs.
+Without options it runs the scripts of regressions/.
   --seed N          runs one seed, and tells its story
   --seeds A-B       runs many, and every tenth twice
   --minutes N       runs new seeds for so long, and repeats some with a fault at a rare coverage point; implies --coverage

@@ -58,7 +58,7 @@ pub fn failure_of(seed: u64, options: &Options) -> Option<String> {
 
 /// The command line that repeats a run.
 pub fn command(seed: u64, options: &Options) -> String {
-    let profile = if cfg!(debug_assertions) { "" } else { " --release" };
+    let profile = if cfg!(debug_assertions) { "" } else { " --profile simulation" };
     let command =
         format!("cargo test{profile} --test sim -- --seed {seed} {}", options.of_plan().join(" "));
     command.trim_end().to_owned()
@@ -130,7 +130,7 @@ fn run_regressions(options: &Options) -> bool {
         );
         has_passed &= failed.is_empty();
     }
-    bugs::find_scripted(options) && has_passed
+    has_passed
 }
 
 /// Runs `work` once for each job, on threads of their own, and passes it the job's number.

@@ -77,6 +77,17 @@ check_faults_gate() {
   cargo test --locked --test faults -- --gate
 }
 
+check_faults() { # SCENARIO…
+  test_programs
+  find_program
+  DURAMEN_FAULTS_EXE=$duramen cargo test --locked --profile simulation --test faults -- "$@" --full
+}
+
+check_hostile() { # [ARGUMENT…]
+  find_program
+  DURAMEN_HOSTILE_EXE=$duramen cargo test --locked --profile simulation --test hostile -- --seconds 60 "$@"
+}
+
 check_bucket() {
   cargo test --locked -p duramen-store --no-run
   tests/external/store/seaweed.py cargo test --locked -p duramen-store -- --ignored
@@ -92,8 +103,8 @@ check_one_loopback() {
 }
 
 check_stalled_disks() {
-  cargo test --locked --release --test sim -- --regression one-disk-stalls --seeds 1-20
-  cargo test --locked --release --test sim -- --regression all-disks-stall --seeds 2-6
+  cargo test --locked --profile simulation --test sim -- --regression one-disk-stalls --seeds 1-20
+  cargo test --locked --profile simulation --test sim -- --regression all-disks-stall --seeds 2-6
 }
 
 check_power_cuts_xfs() {

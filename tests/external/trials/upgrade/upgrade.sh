@@ -9,16 +9,13 @@ releases=(c6aee65 3a22a1c 765f2046 f550718c f19a2a9d)
 [ $# = 0 ] || releases=("$1")
 
 find_program
-make_work_directory
-# The build of tests/faults replaces target/release/duramen.
-cp "$duramen" "$work/duramen"
-duramen=$work/duramen
 python_tools
 copy_jars tests/external/kafka-clients/java "$tools/kafka-clients/java"
 
 upgrade_from() { # RELEASED-PROGRAM
   echo "from $1"
-  DURAMEN_RELEASED=$1 DURAMEN_FAULTS_EXE=$duramen cargo test --locked --release --test faults -- rolling-upgrade
+  DURAMEN_RELEASED=$1 DURAMEN_FAULTS_EXE=$duramen \
+    cargo test --locked --profile simulation --test faults -- rolling-upgrade
   DURAMEN_RELEASED=$1 PYTHONPATH=tests/external/kafka-clients:tests/external/trials \
     timeout 1200 python -u -m upgrade "$1" "$duramen"
 }
