@@ -1,5 +1,5 @@
 //! Reads and writes the fields of Kafka messages. Requests that carry records use these types, so that no record is
-//! copied. The `kafka-protocol` crate handles the other requests, after [`super::shape`] has validated them.
+//! copied. The `kafka-protocol` crate handles the other requests, through [`super::decode`].
 //!
 //! From some version on, a message is *flexible*: lengths are varints, and each struct ends with tagged fields.
 
@@ -8,7 +8,7 @@ use duramen_metadata::access::Denied;
 use kafka_protocol::protocol::StrBytes;
 
 /// The maximum total number of array items in one request. It is high enough to list all partitions of a cluster.
-const ITEMS_MAX: usize = 32_768;
+pub(super) const ITEMS_MAX: usize = 32_768;
 /// If a partition's records take at most this many bytes, they are copied into the response instead of being kept as
 /// separate buffers. Many small buffers would be slow to send, because one system call writes at most 64 buffers.
 const COPIED_BYTES_MAX: usize = 2 << 10;
@@ -33,8 +33,12 @@ impl FatalRequestError {
         }
     }
 
-    fn truncated() -> Self {
+    pub(super) fn truncated() -> Self {
         Self::Invalid("a request ends before its last field".into())
+    }
+
+    pub(super) fn too_many_items() -> Self {
+        Self::Invalid(format!("a request lists more than {ITEMS_MAX} items; request fewer at once"))
     }
 }
 
@@ -144,11 +148,7 @@ impl KafkaFieldReader {
             return Err(FatalRequestError::truncated());
         }
         let left = self.items_left.checked_sub(count);
-        self.items_left = left.ok_or_else(|| {
-            FatalRequestError::Invalid(format!(
-                "a request lists more than {ITEMS_MAX} items; request fewer at once"
-            ))
-        })?;
+        self.items_left = left.ok_or_else(FatalRequestError::too_many_items)?;
         Ok(count)
     }
 

@@ -7,7 +7,7 @@
 //! ├─ memory.rs    when a large request may be read
 //! ├─ faults/      injected errors, delays and lost responses, for testing clients
 //! ├─ table.rs     one row for each supported request
-//! ├─ shape/       the fields of each request, which are checked before it is decoded
+//! ├─ decode/      decodes a request within a bounded amount of memory
 //! ├─ admin.rs     passes administrative requests on to `duramen-admin`
 //! └─ produce.rs, fetch/, metadata.rs, …   one module for each other request
 //! ```
@@ -17,6 +17,7 @@
 pub mod admin;
 mod batch_rejection;
 mod brokers;
+mod decode;
 mod errors;
 mod faults;
 mod features;
@@ -44,7 +45,6 @@ mod request_window;
 mod sasl;
 mod serve;
 mod session;
-mod shape;
 mod share;
 mod table;
 mod topic_defaults;

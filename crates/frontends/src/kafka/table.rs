@@ -1,11 +1,10 @@
-//! The table of the Kafka requests that the node serves. A new request type needs a handler, a row here, and its fields
-//! in `shape/requests.rs`. `ApiVersions` lists the rows. The handlers of the rows with `admin::dispatch_admin` are in
-//! `duramen-admin`.
+//! The table of the Kafka requests that the node serves. A new request type needs a handler and a row here.
+//! `ApiVersions` lists the rows. The handlers of the rows with `admin::dispatch_admin` are in `duramen-admin`.
 
+use super::decode::decode;
 use super::fields::FatalRequestError;
 use super::frame::{KafkaRequest, ResponseFrame};
 use super::session::KafkaSession;
-use super::shape::{self, RequestWireLayout};
 use super::{
     admin, faults, fetch, groups, metadata, offsets, produce, producer_id, sasl, share,
     topic_partitions, transactions, versions,
@@ -62,8 +61,8 @@ pub enum KafkaApiHandler {
     ),
 }
 
-/// Serves a request that `kafka-protocol` decodes, with a handler from request to response. The request's type must
-/// implement [`RequestWireLayout`]. A word before the handler changes how it is called:
+/// Serves a request that `kafka-protocol` decodes, with a handler from request to response. A word before the handler
+/// changes how it is called:
 ///
 /// - `try`: the handler returns a `Result`, whose error closes the connection.
 /// - `informed`: the handler is called only once the node knows all topics and the policy, because the response has no
@@ -244,17 +243,10 @@ impl KafkaApiSpec {
         version >= self.flexible_from
     }
 
-    /// Decodes a request, after validating the length prefixes of its fields.
-    pub fn decode<Q: Decodable + RequestWireLayout>(
-        &self,
-        request: &KafkaRequest,
-    ) -> Result<Q, FatalRequestError> {
+    /// Decodes a request.
+    pub fn decode<Q: Decodable>(&self, request: &KafkaRequest) -> Result<Q, FatalRequestError> {
         let message = request.message(self.is_flexible(request.version))?;
-        shape::check(Q::FIELDS, request.version, &mut message.clone())?;
-        let decoded = Q::decode(&mut message.rest().clone(), request.version);
-        decoded.map_err(|error| {
-            FatalRequestError::Invalid(format!("a {:?} request: {error}", self.key))
-        })
+        decode(self.key, request.version, message.rest().clone())
     }
 
     /// Encodes the response to a request.
