@@ -220,7 +220,7 @@ apis! {
     ShareAcknowledge "share_acknowledge" (1, 2), 0, Authenticated
         => Sequential(|session, request, _| Box::pin(share::handle_share_request(session, request)));
     DescribeShareGroupOffsets "describe_share_group_offsets" (0, 1), 0, Authenticated
-        => Sequential(|session, request, _| Box::pin(share::describe_offsets(session, request)));
+        => typed!(try, share::describe_offsets);
     AlterShareGroupOffsets "alter_share_group_offsets" (0, 0), 0, Authenticated
         => typed!(share::alter_offsets);
     DeleteShareGroupOffsets "delete_share_group_offsets" (0, 0), 0, Authenticated

@@ -4,12 +4,10 @@ use super::history::{Delivery, LOCK, Place};
 use crate::kafka::{Client, Connection, Target, frame_of, group_id, response_in, topic_name};
 use crate::story;
 use crate::workloads::{ensure, report};
-use bytes::Bytes;
 use duramen::log::batch;
 use duramen_sim::elapsed;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::*;
-use kafka_protocol::protocol::Request;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
@@ -22,8 +20,6 @@ pub const RENEW: i8 = 4;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
 const HEARTBEAT: Duration = Duration::from_millis(500);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// Nodes ignore this hint. Its bytes mark the place at which version 2 of `ShareFetch` has more fields.
-const BATCH_SIZE: i32 = 0x7ead_beef;
 
 /// A share group, and the topic that it reads.
 #[derive(Clone, Copy)]
@@ -169,10 +165,10 @@ impl Member {
                 Session { connection, partition, epoch: 0 }
             }
         };
-        let mut frame = frame_of(1, &self.request(&session, acks, count));
-        if acks.iter().any(|(_, kind)| *kind == RENEW) {
-            frame = as_renewal(&frame);
-        }
+        // Renewals need version 2. The responses of both versions have the same format.
+        let renews = acks.iter().any(|(_, kind)| *kind == RENEW);
+        let request = self.request(&session, acks, count).with_is_renew_ack(renews);
+        let frame = frame_of(if renews { 2 } else { 1 }, &request);
         let requested_at = elapsed();
         let outcome = timeout(RESPONSE_TIMEOUT, session.connection.exchange(&frame)).await;
         self.hidden_deliveries += (elapsed() - requested_at).div_duration_f64(LOCK) as u32;
@@ -220,7 +216,7 @@ impl Member {
         }
     }
 
-    fn request(&self, session: &Session, acks: &[(i64, i8)], count: i32) -> impl Request + use<> {
+    fn request(&self, session: &Session, acks: &[(i64, i8)], count: i32) -> ShareFetchRequest {
         // As in real clients, consecutive offsets form one batch, which names their type only once if all have the same.
         let acks = acks.chunk_by(|first, second| first.0 + 1 == second.0).map(|batch| {
             let mut kinds: Vec<i8> = batch.iter().map(|(_, kind)| *kind).collect();
@@ -242,7 +238,6 @@ impl Member {
             .with_share_session_epoch(session.epoch)
             .with_max_wait_ms(300)
             .with_max_bytes(self.bytes_max)
-            .with_batch_size(BATCH_SIZE)
             .with_max_records(count)
             .with_topics(vec![topic.with_partitions(vec![partition])])
     }
@@ -260,19 +255,4 @@ impl Member {
         let response = self.client.ask(&target, (0, request), |it| it.groups[0].error_code).await;
         response.unwrap().groups[0].topics[0].partitions[0].start_offset
     }
-}
-
-/// Converts a `ShareFetch` into one of version 2 that renews locks, which `kafka-protocol` cannot encode. The responses of
-/// both versions have the same format.
-fn as_renewal(frame: &[u8]) -> Bytes {
-    const ACQUIRE_MODE_AND_IS_RENEW_ACK: [u8; 2] = [0, 1];
-    let marker = BATCH_SIZE.to_be_bytes();
-    let start = frame.windows(marker.len()).position(|bytes| bytes == marker).unwrap();
-    let (head, tail) = frame.split_at(start + marker.len());
-    let mut frame = [head, &ACQUIRE_MODE_AND_IS_RENEW_ACK, tail].concat();
-    // A frame begins with its length, the API key and the version.
-    let length = frame.len() as u32 - 4;
-    frame[..4].copy_from_slice(&length.to_be_bytes());
-    frame[6..8].copy_from_slice(&2_i16.to_be_bytes());
-    frame.into()
 }

@@ -2,8 +2,7 @@
 
 use super::{share_rejection, unexpected};
 use crate::kafka::errors::{Code, KafkaError, code_and_text};
-use crate::kafka::fields::{FatalRequestError, KafkaFieldReader, KafkaFieldWriter};
-use crate::kafka::frame::{KafkaRequest, ResponseFrame};
+use crate::kafka::fields::FatalRequestError;
 use crate::kafka::groups::GroupClientConnection;
 use crate::kafka::session::KafkaSession;
 use duramen_api::groups::TopicPartition;
@@ -14,8 +13,10 @@ use duramen_api::lag::gaps;
 use duramen_model::TopicName;
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
-    DeleteShareGroupOffsetsResponse, alter_share_group_offsets_response as alter_response,
+    DeleteShareGroupOffsetsResponse, DescribeShareGroupOffsetsRequest,
+    DescribeShareGroupOffsetsResponse, alter_share_group_offsets_response as alter_response,
     delete_share_group_offsets_response as delete_response,
+    describe_share_group_offsets_response as describe_response,
 };
 use kafka_protocol::protocol::StrBytes;
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,44 +32,23 @@ type RequestedTopics = Vec<(StrBytes, Vec<i32>)>;
 /// The start offset and the lag of partitions, where they are known.
 type ShareStartOffsets = BTreeMap<(StrBytes, i32), (u64, Option<u64>)>;
 
-/// Reads the topics requested for one group. `None` means all topics.
-fn read_requested_topics(
-    message: &mut KafkaFieldReader,
-) -> Result<Option<RequestedTopics>, FatalRequestError> {
-    let is_null = message.rest().first() == Some(&0);
-    let mut topics = Vec::new();
-    for _ in 0..message.array_len()? {
-        let name = message.text()?.unwrap_or_default();
-        topics.push((
-            name,
-            (0..message.array_len()?).map(|_| message.i32()).collect::<Result<_, _>>()?,
-        ));
-        message.skip_tagged_fields()?;
-    }
-    message.skip_tagged_fields()?;
-    Ok((!is_null).then_some(topics))
-}
-
-/// Handles `DescribeShareGroupOffsets`. The messages are decoded and encoded by hand, because the `kafka-protocol`
-/// crate does not support version 1, which reports the lag.
+/// Returns the start offsets of share groups. A group without a list of topics stands for all its topics.
 pub async fn describe_offsets(
     session: &mut KafkaSession,
-    request: KafkaRequest,
-) -> Result<Option<ResponseFrame>, FatalRequestError> {
-    let mut message = request.message(true)?;
-    let mut writer = KafkaFieldWriter::new(true);
-    let groups = message.array_len()?;
+    args: DescribeShareGroupOffsetsRequest,
+) -> Result<DescribeShareGroupOffsetsResponse, FatalRequestError> {
+    let mut groups = Vec::new();
     let mut partition_count = 0;
-    writer.i32(0);
-    writer.array_len(Some(groups));
-    for _ in 0..groups {
-        let group = message.text()?.unwrap_or_default();
-        let requested_topics = read_requested_topics(&mut message)?;
-        let starts = session.share_start_offsets(&group, request.version >= LAG_SINCE).await;
+    for group in args.groups {
+        let starts =
+            session.share_start_offsets(&group.group_id, session.version >= LAG_SINCE).await;
         let (code, reason) = code_and_text(&starts);
-        let topics = match &starts {
-            Ok(starts) => requested_topics.unwrap_or_else(|| all_topics(starts)),
-            Err(_) => Vec::new(),
+        let topics = match (&starts, group.topics) {
+            (Ok(_), Some(topics)) => {
+                topics.into_iter().map(|topic| (topic.topic_name.0, topic.partitions)).collect()
+            }
+            (Ok(starts), None) => all_topics(starts),
+            (Err(_), _) => Vec::new(),
         };
         partition_count += topics.iter().map(|(_, partitions)| partitions.len()).sum::<usize>();
         if partition_count > RESPONSE_PARTITIONS_MAX {
@@ -77,19 +57,16 @@ pub async fn describe_offsets(
             );
             return Err(FatalRequestError::Invalid(reason));
         }
-        writer.text(Some(&group));
-        session.write_start_offsets(
-            &mut writer,
-            &topics,
-            &starts.unwrap_or_default(),
-            request.version,
-        );
-        writer.i16(code);
-        writer.text(reason.as_deref());
-        writer.end_struct();
+        let starts = starts.unwrap_or_default();
+        let topics = topics
+            .into_iter()
+            .map(|(topic, partitions)| session.describe_start_offsets(topic, &partitions, &starts));
+        let reply = describe_response::DescribeShareGroupOffsetsResponseGroup::default()
+            .with_group_id(group.group_id)
+            .with_topics(topics.collect());
+        groups.push(reply.with_error_code(code).with_error_message(reason));
     }
-    writer.end_struct();
-    Ok(Some(ResponseFrame::new(&request, true, writer.finish())))
+    Ok(DescribeShareGroupOffsetsResponse::default().with_groups(groups))
 }
 
 fn all_topics(starts: &ShareStartOffsets) -> RequestedTopics {
@@ -133,33 +110,25 @@ impl KafkaSession {
         Ok(starts.collect())
     }
 
-    fn write_start_offsets(
+    fn describe_start_offsets(
         &self,
-        writer: &mut KafkaFieldWriter,
-        topics: &RequestedTopics,
+        topic: StrBytes,
+        partitions: &[i32],
         starts: &ShareStartOffsets,
-        version: i16,
-    ) {
-        writer.array_len(Some(topics.len()));
-        for (topic, partitions) in topics {
-            let denied = self.check_consume(topic).err();
-            writer.text(Some(topic));
-            writer.bytes(self.uuid_of(topic, denied.is_none()).as_bytes());
-            writer.array_len(Some(partitions.len()));
-            for partition in partitions {
-                let (start, lag) = starts.get(&(topic.clone(), *partition)).copied().unzip();
-                writer.i32(*partition);
-                writer.i64(start.map_or(-1, u64::cast_signed));
-                writer.i32(0);
-                if version >= LAG_SINCE {
-                    writer.i64(lag.flatten().map_or(-1, u64::cast_signed));
-                }
-                writer.i16(denied.map_or(0, |code| code.code()));
-                writer.text(None);
-                writer.end_struct();
-            }
-            writer.end_struct();
-        }
+    ) -> describe_response::DescribeShareGroupOffsetsResponseTopic {
+        let denied = self.check_consume(&topic).err();
+        let partitions = partitions.iter().map(|partition| {
+            let (start, lag) = starts.get(&(topic.clone(), *partition)).copied().unzip();
+            describe_response::DescribeShareGroupOffsetsResponsePartition::default()
+                .with_partition_index(*partition)
+                .with_start_offset(start.map_or(-1, u64::cast_signed))
+                .with_lag(lag.flatten().map_or(-1, u64::cast_signed))
+                .with_error_code(denied.map_or(0, |code| code.code()))
+        });
+        describe_response::DescribeShareGroupOffsetsResponseTopic::default()
+            .with_partitions(partitions.collect())
+            .with_topic_id(self.uuid_of(&topic, denied.is_none()))
+            .with_topic_name(topic.into())
     }
 
     /// Returns a topic's id, or the nil id if the topic does not exist or must stay hidden.

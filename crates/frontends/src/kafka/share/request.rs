@@ -1,4 +1,5 @@
-//! Decodes `ShareFetch` and `ShareAcknowledge` by hand, because `kafka-protocol` lacks their version 2.
+//! Decodes `ShareFetch` and `ShareAcknowledge` by hand. A client may send an acknowledgement type for each record, and
+//! through `kafka-protocol` each of them would count towards the limit on a request's array items.
 
 use crate::kafka::fields::{FatalRequestError, KafkaFieldReader};
 use crate::kafka::topics::TopicUuid;
