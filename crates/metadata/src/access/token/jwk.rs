@@ -1,9 +1,12 @@
 //! JSON Web Keys (RFC 7517), and which of them can verify tokens.
+//!
+//! The `Jwk` of `jsonwebtoken` is not used. It drops a key's private part, does not know the algorithm name `Ed25519`,
+//! and rejects padded base64.
 
 use super::{TokenKeyFileError, keys_error};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::Algorithm;
+use jsonwebtoken::{Algorithm, DecodingKey};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -16,8 +19,6 @@ const MODULUS_BYTES: std::ops::RangeInclusive<usize> = 256..=1024;
 const EXPONENT_BYTES_MAX: usize = 4;
 const KEYS_BYTES_MAX: usize = 64 << 10;
 pub(super) const KID_CHARS_MAX: usize = 64;
-const DER_INTEGER: u8 = 0x02;
-const DER_SEQUENCE: u8 = 0x30;
 
 /// A JSON Web Key.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -66,15 +67,15 @@ impl Jwk {
         format!("{:?}", kid.chars().take(KID_CHARS_MAX).collect::<String>())
     }
 
-    /// Returns the algorithm and the key bytes with which signatures are verified.
-    pub fn verification_key(&self) -> Result<(Algorithm, Vec<u8>), TokenKeyFileError> {
+    /// Returns the algorithm and the key with which signatures are verified.
+    pub fn verification_key(&self) -> Result<(Algorithm, DecodingKey), TokenKeyFileError> {
         let invalid_key = |what: &str| keys_error(format!("key {} {what}", self.name()));
         match self.algorithm() {
             Some(Algorithm::EdDSA) => {
                 let public = bytes(self, self.x.as_ref())?;
                 let is_whole = public.len() == 32;
                 if is_whole {
-                    Ok((Algorithm::EdDSA, public))
+                    Ok((Algorithm::EdDSA, DecodingKey::from_ed_der(&public)))
                 } else {
                     Err(invalid_key("does not have 32 bytes"))
                 }
@@ -86,7 +87,7 @@ impl Jwk {
                     return Err(invalid_key("does not have two coordinates of 32 bytes"));
                 }
                 // Encode the public key as an uncompressed point: the byte 4, then x and y (SEC 1, section 2.3.3).
-                Ok((Algorithm::ES256, [vec![4], x, y].concat()))
+                Ok((Algorithm::ES256, DecodingKey::from_ec_der(&[vec![4], x, y].concat())))
             }
             Some(Algorithm::RS256) => {
                 let n = bytes(self, self.n.as_ref())?;
@@ -97,17 +98,14 @@ impl Jwk {
                 {
                     return Err(invalid_key("is not an RSA key of 2048 to 8192 bits"));
                 }
-                Ok((
-                    Algorithm::RS256,
-                    der(DER_SEQUENCE, &[der_integer(n), der_integer(e)].concat()),
-                ))
+                Ok((Algorithm::RS256, DecodingKey::from_rsa_raw_components(n, e)))
             }
             Some(algorithm) => {
                 let secret = bytes(self, self.k.as_ref())?;
-                if secret.len() < SECRET_BYTES {
-                    return Err(invalid_key(&format!("has less than {SECRET_BYTES} bytes")));
+                match DecodingKey::from_secret(&secret) {
+                    Ok(key) if secret.len() >= SECRET_BYTES => Ok((algorithm, key)),
+                    _ => Err(invalid_key(&format!("has less than {SECRET_BYTES} bytes"))),
                 }
-                Ok((algorithm, secret))
             }
             None => Err(invalid_key("is not for Ed25519, RS256, ES256 or HS256")),
         }
@@ -127,20 +125,6 @@ pub(super) fn algorithm(name: &str) -> Option<Algorithm> {
 
 fn without_leading_zeros(number: &[u8]) -> &[u8] {
     &number[number.iter().take_while(|byte| **byte == 0).count()..]
-}
-
-/// Encodes a positive integer in DER. A leading zero byte is added if the top bit is set, because the number would
-/// otherwise be negative.
-fn der_integer(number: &[u8]) -> Vec<u8> {
-    let sign: &[u8] = if number.first().is_some_and(|first| *first >= 0x80) { &[0] } else { &[] };
-    der(DER_INTEGER, &[sign, number].concat())
-}
-
-/// Encodes a DER element. The content must have fewer than 128 bytes, or from 256 to 65,535 bytes.
-fn der(tag: u8, content: &[u8]) -> Vec<u8> {
-    let [high, low] = (content.len() as u16).to_be_bytes();
-    let head: &[u8] = if content.len() < 0x80 { &[tag, low] } else { &[tag, 0x82, high, low] };
-    [head, content].concat()
 }
 
 #[derive(Serialize)]

@@ -15,7 +15,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use duramen_model::Timestamp;
 use duramen_model::released_texts::THE_TOKEN;
-use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, crypto};
+use jsonwebtoken::{Algorithm, DecodingKey, DecodingKeyKind, EncodingKey, Header, crypto};
 use jwk::{Jwk, JwkSet, KEYS_MAX, KID_CHARS_MAX, algorithm, bytes, read_set};
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom, SystemRandom};
@@ -66,9 +66,15 @@ pub struct VerifiedToken {
 pub struct KeyFingerprint([u8; 32]);
 
 impl KeyFingerprint {
-    fn of(kid: &str, algorithm: Algorithm, key: &[u8]) -> Self {
+    fn of(kid: &str, algorithm: Algorithm, key: &DecodingKey) -> Self {
+        let material = match key.kind() {
+            DecodingKeyKind::SecretOrDer(bytes) => bytes.clone(),
+            DecodingKeyKind::RsaModulusExponent { n, e } => {
+                [&n.len().to_be_bytes()[..], n, e].concat()
+            }
+        };
         // In the hashed bytes, a zero byte separates the key's name (`kid`) from its algorithm and key material.
-        let marked = [kid.as_bytes(), &[0, algorithm as u8], key].concat();
+        let marked = [kid.as_bytes(), &[0, algorithm as u8], &material].concat();
         let mut mark = [0; 32];
         mark.copy_from_slice(digest(&SHA256, &marked).as_ref());
         Self(mark)
@@ -293,7 +299,7 @@ impl TokenKeys {
             ignored_keys: Vec::new(),
         };
         for jwk in set {
-            let (algorithm, bytes) = match jwk.verification_key() {
+            let (algorithm, key) = match jwk.verification_key() {
                 Ok(found) => found,
                 Err(TokenKeyFileError(reason)) => {
                     own.ignored_keys.push(reason);
@@ -301,15 +307,7 @@ impl TokenKeys {
                 }
             };
             own.with_private |= jwk.d.is_some();
-            let mark =
-                KeyFingerprint::of(jwk.kid.as_deref().unwrap_or_default(), algorithm, &bytes);
-            let key = match algorithm {
-                Algorithm::EdDSA => DecodingKey::from_ed_der(&bytes),
-                Algorithm::RS256 => DecodingKey::from_rsa_der(&bytes),
-                Algorithm::ES256 => DecodingKey::from_ec_der(&bytes),
-                _ => DecodingKey::from_secret(&bytes)
-                    .map_err(|error| keys_error(error.to_string()))?,
-            };
+            let mark = KeyFingerprint::of(jwk.kid.as_deref().unwrap_or_default(), algorithm, &key);
             own.keys.push(VerificationKey { kid: jwk.kid, algorithm, key, fingerprint: mark });
         }
         if own.keys.is_empty() {

@@ -4,11 +4,11 @@
 use jsonwebtoken::crypto::{CryptoProvider, JwtSigner, JwtVerifier, KeyUtils};
 use jsonwebtoken::errors::{ErrorKind, Result};
 use jsonwebtoken::signature::{Error, Signer, Verifier};
-use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, EncodingKey};
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, EncodingKey};
 use ring::hmac;
 use ring::signature::{
     ECDSA_P256_SHA256_FIXED, ED25519, Ed25519KeyPair, RSA_PKCS1_2048_8192_SHA256,
-    UnparsedPublicKey, VerificationAlgorithm,
+    RsaPublicKeyComponents, UnparsedPublicKey, VerificationAlgorithm,
 };
 
 static RING: CryptoProvider = CryptoProvider {
@@ -26,6 +26,7 @@ pub(super) fn install() {
 struct HmacSha256Key(hmac::Key);
 struct Ed25519Signer(Ed25519KeyPair);
 struct PublicKey(Algorithm, UnparsedPublicKey<Vec<u8>>);
+struct RsaPublicKey(RsaPublicKeyComponents<Vec<u8>>);
 
 fn signer(algorithm: &Algorithm, key: &EncodingKey) -> Result<Box<dyn JwtSigner>> {
     match (algorithm, key.family()) {
@@ -41,6 +42,11 @@ fn signer(algorithm: &Algorithm, key: &EncodingKey) -> Result<Box<dyn JwtSigner>
 }
 
 fn verifier(algorithm: &Algorithm, key: &DecodingKey) -> Result<Box<dyn JwtVerifier>> {
+    if let (Algorithm::RS256, DecodingKeyKind::RsaModulusExponent { n, e }) =
+        (algorithm, key.kind())
+    {
+        return Ok(Box::new(RsaPublicKey(RsaPublicKeyComponents { n: n.clone(), e: e.clone() })));
+    }
     let bytes = key.try_get_as_bytes()?;
     let public = |kind: &'static dyn VerificationAlgorithm| -> Box<dyn JwtVerifier> {
         Box::new(PublicKey(*algorithm, UnparsedPublicKey::new(kind, bytes.to_vec())))
@@ -50,7 +56,6 @@ fn verifier(algorithm: &Algorithm, key: &DecodingKey) -> Result<Box<dyn JwtVerif
             Ok(Box::new(HmacSha256Key(hmac::Key::new(hmac::HMAC_SHA256, bytes))))
         }
         (Algorithm::EdDSA, AlgorithmFamily::Ed) => Ok(public(&ED25519)),
-        (Algorithm::RS256, AlgorithmFamily::Rsa) => Ok(public(&RSA_PKCS1_2048_8192_SHA256)),
         (Algorithm::ES256, AlgorithmFamily::Ec) => Ok(public(&ECDSA_P256_SHA256_FIXED)),
         _ => Err(ErrorKind::InvalidAlgorithm.into()),
     }
@@ -101,5 +106,17 @@ impl Verifier<Vec<u8>> for PublicKey {
 impl JwtVerifier for PublicKey {
     fn algorithm(&self) -> Algorithm {
         self.0
+    }
+}
+
+impl Verifier<Vec<u8>> for RsaPublicKey {
+    fn verify(&self, message: &[u8], signature: &Vec<u8>) -> std::result::Result<(), Error> {
+        self.0.verify(&RSA_PKCS1_2048_8192_SHA256, message, signature).map_err(|_| Error::new())
+    }
+}
+
+impl JwtVerifier for RsaPublicKey {
+    fn algorithm(&self) -> Algorithm {
+        Algorithm::RS256
     }
 }

@@ -290,6 +290,12 @@ fn tokens_of_identity_providers_are_verified() {
         assert_eq!(keys.verify(&confused, NOW), Err(TokenError::Algorithm));
     }
     assert!(!is_token("correct.horse.battery"));
+
+    // Some providers keep the sign byte of the modulus, or pad their base64.
+    let signed = [vec![0], URL_SAFE_NO_PAD.decode(MODULUS).unwrap()].concat();
+    let padded = base64::engine::general_purpose::URL_SAFE.encode(signed);
+    let verified = proven(&text.replace(MODULUS, &padded), RS256).unwrap();
+    assert!(keys.hold(&verified.key));
 }
 
 #[test]
