@@ -1,4 +1,8 @@
 //! Retries requests to a bucket within a time budget. Every request is safe to send twice.
+//!
+//! The retries of `object_store` are not used. Their budget counts from the start of a request, so a slow upload that
+//! fails late would never be retried. It is also fixed when the client is built, and cannot be shorter until the store
+//! has first responded. And they do not sign a request again, so they would miss rotated keys.
 
 use crate::error::{BackendError, StoreErrorKind};
 use parking_lot::Mutex;

@@ -73,8 +73,7 @@ impl S3BucketBackend {
             .with_virtual_hosted_style_request(options.virtual_hosted)
             // Not every server supports bulk deletion.
             .with_disable_bulk_delete(true)
-            // Disable the retries of `object_store`, because they are limited by count rather than time, and reuse a
-            // signature that can expire.
+            // The `retry` module takes the place of these retries.
             .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() });
         let keys = credential_provider(options, variables, builder.clone(), &transport)?;
         let keeps_versions = Arc::new(AtomicBool::new(false));
