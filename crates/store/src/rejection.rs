@@ -51,6 +51,7 @@ pub(crate) fn rejection(response: &Response<Bytes>) -> BackendError {
         }
         (404, "NoSuchKey") => return BackendError::not_found(),
         (416, _) => return BackendError::too_short(),
+        (307 | 308, _) => return redirect(response),
         (301, _) | (_, "IllegalLocationConstraintException" | "InvalidRegion") => {
             return wrong_region(description, response, &document);
         }
@@ -121,6 +122,16 @@ pub(crate) fn header<'a>(response: &'a Response<Bytes>, name: &str) -> Option<&'
 
 pub(crate) fn is_region(text: &str) -> bool {
     !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
+}
+
+/// Returns the error for a redirect. It leaves out the target's query, which may hold a signature.
+fn redirect(response: &Response<Bytes>) -> BackendError {
+    let location = header(response, "location").unwrap_or("another address");
+    let target = location.split('?').next().unwrap_or_default();
+    let reason = format!("the server redirects to {target:.200}, and redirects are not followed");
+    BackendError::new(StoreErrorKind::Misconfigured, reason).with_advice(
+        "check the bucket's region or, if you trust that server, give it as the endpoint",
+    )
 }
 
 fn wrong_region(description: String, response: &Response<Bytes>, document: &str) -> BackendError {

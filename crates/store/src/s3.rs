@@ -79,8 +79,6 @@ impl S3BucketBackend {
         let keeps_versions = Arc::new(AtomicBool::new(false));
         let client = HttpClient::new(BucketHttpClient {
             transport,
-            keys: Arc::clone(&keys),
-            region: region.into(),
             keeps_versions: Arc::clone(&keeps_versions),
         });
         let builder =

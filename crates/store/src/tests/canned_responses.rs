@@ -168,22 +168,20 @@ async fn uploads_have_a_checksum_unless_the_server_rejects_it() {
 }
 
 #[tokio::test]
-async fn a_redirect_is_followed_with_a_new_signature_and_a_delete_marker_is_noticed() {
-    let server = CannedResponseServer::new(&[
-        "307\nlocation: URL/c/k",
-        STORED,
-        "204\nx-amz-delete-marker: true",
-    ]);
-    let store = server.store(0);
+async fn a_redirect_is_an_error_that_names_its_target() {
+    let server = CannedResponseServer::new(&["307\nlocation: URL/c/k?signature=hunter3", STORED]);
+    let failure = server.store(60).put("k", "text".into()).await.unwrap_err();
+    let said = failure.to_string();
+    assert!(failure.is_misconfigured() && !said.contains("hunter"), "{said}");
+    assert!(said.contains(&format!("redirects to {}/c/k,", server.url)), "{said}");
+    assert_eq!(server.seen("put /b/k"), [true]);
+}
+
+#[tokio::test]
+async fn a_delete_marker_is_noticed() {
+    let store = CannedResponseServer::new(&[STORED, "204\nx-amz-delete-marker: true"]).store(0);
     store.put("k", "text".into()).await.unwrap();
-    assert_eq!(server.seen("put /c/k"), [false, true]);
-    let values = |name: &str| {
-        let seen = server.seen.lock();
-        [0, 1].map(|at| seen[at].lines().find(|line| line.starts_with(name)).unwrap().to_owned())
-    };
-    let [first, second] = values("authorization");
-    let [digest, same] = values("x-amz-content-sha256");
-    assert!(first != second && digest == same && !store.keeps_versions());
+    assert!(!store.keeps_versions());
     store.delete("k").await.unwrap();
     assert!(store.keeps_versions());
 }
