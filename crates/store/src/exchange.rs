@@ -66,7 +66,7 @@ fn validate_response(
         _ => {
             let is_empty = response.body().trim_ascii().is_empty();
             let is_result =
-                |root: &str| root.starts_with("PutObject") || root.starts_with("Delete");
+                |root: String| root.starts_with("PutObject") || root.starts_with("Delete");
             let is_stored = has("etag") || request.method() != Method::PUT;
             (is_stored && (is_empty || xml::root(&text()).is_some_and(is_result)), "a confirmation")
         }

@@ -252,7 +252,7 @@ impl HttpService for CredentialHttpClient {
 
 fn has_error_code(response: &Response<Bytes>, codes: &[&str]) -> bool {
     let document = String::from_utf8_lossy(response.body());
-    codes.contains(&element(&document, "Code"))
+    codes.contains(&element(&document, "Code").as_str())
 }
 
 fn credential_rejection(response: &Response<Bytes>) -> BackendError {

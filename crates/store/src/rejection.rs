@@ -35,8 +35,8 @@ const ENCRYPTION_ADVICE: &str =
 pub(crate) fn rejection(response: &Response<Bytes>) -> BackendError {
     let document = String::from_utf8_lossy(response.body());
     let status = response.status();
-    let code = element(&document, "Code");
-    let message = element(&document, "Message");
+    let code = &*element(&document, "Code");
+    let message = &*element(&document, "Message");
     let mut description = format!("the server returned {status}");
     for text in [code, message].into_iter().filter(|text| !text.is_empty()) {
         description.push_str(": ");
@@ -59,7 +59,8 @@ pub(crate) fn rejection(response: &Response<Bytes>) -> BackendError {
             return wrong_region(description, response, &document);
         }
         (_, "RequestTimeTooSkewed" | "RequestExpired") => {
-            let time = header(response, "date").unwrap_or(element(&document, "ServerTime"));
+            let server_time = element(&document, "ServerTime");
+            let time = header(response, "date").unwrap_or(&server_time);
             if !time.is_empty() {
                 description += &format!(" (its time is {time:.40})");
             }
@@ -135,7 +136,8 @@ fn redirect(response: &Response<Bytes>) -> BackendError {
 }
 
 fn wrong_region(description: String, response: &Response<Bytes>, document: &str) -> BackendError {
-    let region = header(response, "x-amz-bucket-region").unwrap_or(element(document, "Region"));
+    let named = element(document, "Region");
+    let region = header(response, "x-amz-bucket-region").unwrap_or(&named);
     let advice = if is_region(region) {
         format!(
             "the bucket is in the region {region:.64}; set AWS_REGION={region:.64} or \
