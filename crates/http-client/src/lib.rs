@@ -1,6 +1,10 @@
 //! An HTTP or HTTPS client for a single server that is not a duramen node: the origin server behind an edge cache,
-//! another schema registry, or an identity provider. Start with `SingleHostHttpClient`. This crate is internal to
-//! duramen.
+//! another schema registry, or an identity provider. Start with `SingleHostHttpClient`. The object store shares
+//! only its `connector`. This crate is internal to duramen.
+
+mod connector;
+
+pub use connector::{Connector, connector};
 
 use bytes::Bytes;
 use http::header::{CONTENT_LENGTH, HOST, HeaderValue, TRANSFER_ENCODING};
@@ -8,20 +12,12 @@ use http::uri::{PathAndQuery, Scheme};
 use http::{Request, Response, Uri};
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::{Body as _, Incoming};
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::{self, Client};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
-use rustls::crypto::ring;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::{self, PemObject};
-use rustls::{ClientConfig, RootCertStore};
 use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-/// The connect timeout, excluding the TLS handshake.
-const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// The maximum number of idle connections that are kept for later requests.
 const IDLE_MAX: usize = 64;
 
@@ -53,7 +49,7 @@ pub enum HttpTransportError {
 #[derive(Debug, Clone)]
 pub struct SingleHostHttpClient {
     address: Uri,
-    client: Client<HttpsConnector<HttpConnector>, Body>,
+    client: Client<Connector, Body>,
 }
 
 impl SingleHostHttpClient {
@@ -64,24 +60,12 @@ impl SingleHostHttpClient {
     /// # Errors
     /// Fails if the CA certificates cannot be read.
     pub fn new(address: Uri, ca_file: Option<&Path>) -> io::Result<Self> {
-        let provider = ring::default_provider();
-        let builder = HttpsConnectorBuilder::new();
-        let builder = if ca_file.is_none() && address.scheme() == Some(&Scheme::HTTPS) {
-            builder.with_provider_and_native_roots(provider)?
-        } else {
-            let config = ClientConfig::builder_with_provider(provider.into());
-            let config = config.with_safe_default_protocol_versions().map_err(io::Error::other)?;
-            let config = config.with_root_certificates(authorities(ca_file)?);
-            builder.with_tls_config(config.with_no_client_auth())
-        };
-        let mut http = HttpConnector::new();
-        http.enforce_http(false);
-        http.set_nodelay(true);
-        http.set_connect_timeout(Some(CONNECT_MAX));
+        let verifier = ca_file.map(connector::ca_file_verifier).transpose()?;
+        let connector = connector(verifier, address.scheme() == Some(&Scheme::HTTPS))?;
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_max_idle_per_host(IDLE_MAX)
-            .build(builder.https_or_http().enable_http1().wrap_connector(http));
+            .build(connector);
         Ok(Self { address, client })
     }
 
@@ -119,21 +103,4 @@ impl SingleHostHttpClient {
             Err(_) => Err(HttpTransportError::TimedOut { after: response_timeout }),
         }
     }
-}
-
-/// Loads the CA certificates from a PEM file. Returns an empty store if there is no file.
-fn authorities(file: Option<&Path>) -> io::Result<RootCertStore> {
-    let mut roots = RootCertStore::empty();
-    let Some(file) = file else { return Ok(roots) };
-    let failed = |error| match error {
-        pem::Error::Io(error) => error,
-        error => io::Error::other(error),
-    };
-    for certificate in CertificateDer::pem_file_iter(file).map_err(failed)? {
-        roots.add(certificate.map_err(failed)?).map_err(io::Error::other)?;
-    }
-    if roots.is_empty() {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "it holds no certificate in PEM"));
-    }
-    Ok(roots)
 }

@@ -1,17 +1,13 @@
 //! Verifies the certificate of a store's server, and explains why a certificate is rejected.
 
 use crate::error::{BackendError, StoreErrorKind};
-use hyper_rustls::HttpsConnectorBuilder;
-use hyper_rustls::builderstates::WantsSchemes;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
-};
+use rustls::{CertificateError, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use std::error::Error;
 use std::io;
 use std::path::Path;
@@ -23,26 +19,6 @@ const CA_FILE_ADVICE: &str = "give a file with its CA, or with the certificate i
 /// The remedy for every defect that [`outdated_certificate`] names.
 pub const REISSUE_ADVICE: &str = "have the server's certificate signed again, as with `openssl x509 \
     -req -sha256 -extfile FILE …`, where FILE has the line subjectAltName=DNS:HOST";
-
-pub(crate) fn connector(
-    ca_file: Option<&Path>,
-    needs_tls: bool,
-) -> io::Result<HttpsConnectorBuilder<WantsSchemes>> {
-    let provider = ring::default_provider();
-    let builder = HttpsConnectorBuilder::new();
-    if ca_file.is_none() && needs_tls {
-        return builder.with_provider_and_native_roots(provider);
-    }
-    let config = ClientConfig::builder_with_provider(provider.into());
-    let config = config.with_safe_default_protocol_versions().map_err(io::Error::other)?;
-    let config = match ca_file {
-        Some(file) => config
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(CaFileServerCertVerifier::read(file)?)),
-        None => config.with_root_certificates(RootCertStore::empty()),
-    };
-    Ok(builder.with_tls_config(config.with_no_client_auth()))
-}
 
 /// Verifies a server's certificate against a CA file. It also accepts a server that presents one of the file's
 /// certificates as its own. webpki alone would reject such a self-signed certificate from `openssl req -x509`, because
@@ -56,7 +32,7 @@ pub struct CaFileServerCertVerifier {
 }
 
 impl CaFileServerCertVerifier {
-    fn read(file: &Path) -> io::Result<Self> {
+    pub(crate) fn read(file: &Path) -> io::Result<Self> {
         let certificates = CertificateDer::pem_file_iter(file).and_then(Iterator::collect);
         let trusted = certificates.map_err(|error| error.to_string()).and_then(Self::new);
         trusted.map_err(|reason| io::Error::other(format!("{}: {reason}", file.display())))

@@ -2,14 +2,14 @@
 
 use crate::error::{BackendError, StoreErrorKind, sources};
 use crate::retry::current_idle_timeout;
-use crate::{READ_BYTES_MAX, tls};
+use crate::{CaFileServerCertVerifier, READ_BYTES_MAX, tls};
 use bytes::Bytes;
+use duramen_http_client::{Connector, connector};
 use http::Response;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::{Client, connect};
+use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use object_store::ClientOptions;
 use object_store::client::{HttpClient, HttpConnector, HttpError, HttpRequest, HttpRequestBody};
@@ -23,7 +23,6 @@ use std::time::Duration;
 use std::{fmt, io};
 use tokio::time::{Instant, timeout, timeout_at};
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The slowest upload rate that the idle timeout allows for. An upload looks idle while its data drains from the socket
 /// buffers. The timeout is therefore extended by the time to send the body at this rate, but is at most doubled.
 const SENT_BYTES_PER_SECOND_MIN: u64 = 64 << 10;
@@ -36,23 +35,18 @@ const IDLE_MAX: Duration = Duration::from_secs(15);
 const IDLE_CONNECTIONS_MAX: usize = 16;
 
 #[derive(Clone)]
-pub(crate) struct ObjectStoreHttpClient(
-    Client<HttpsConnector<connect::HttpConnector>, ProgressTrackingBody>,
-);
+pub(crate) struct ObjectStoreHttpClient(Client<Connector, ProgressTrackingBody>);
 
 impl ObjectStoreHttpClient {
     /// Creates an HTTP client. If `needs_tls` is false, this succeeds even on a machine without trusted CAs.
     pub fn new(ca_file: Option<&Path>, needs_tls: bool) -> io::Result<Self> {
-        let builder = tls::connector(ca_file, needs_tls)?;
-        let mut http = connect::HttpConnector::new();
-        http.enforce_http(false);
-        http.set_nodelay(true);
-        http.set_connect_timeout(Some(CONNECT_TIMEOUT));
+        let verifier = ca_file.map(CaFileServerCertVerifier::read).transpose()?;
+        let connector = connector(verifier.map(|it| Arc::new(it) as _), needs_tls)?;
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(IDLE_MAX)
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
-            .build(builder.https_or_http().enable_http1().wrap_connector(http));
+            .build(connector);
         Ok(Self(client))
     }
 
