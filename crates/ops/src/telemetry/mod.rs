@@ -6,8 +6,10 @@
 
 mod files;
 mod otlp;
-pub mod pb;
 pub mod process;
+
+/// The messages and services of OTLP.
+pub use opentelemetry_proto::tonic as pb;
 
 #[cfg(test)]
 mod tests;
