@@ -37,7 +37,7 @@ pub use peer::{
     CommitNotice, NodeHeartbeat, PeerEntry, PeerKind, PeerMessage, PeerPayload, PeerSnapshot,
 };
 pub use record::{Header, Payload, Record};
-pub use text::{lines_of, text_of, unmarked};
+pub use text::{decode_text, lines_of, text_of};
 pub use throttle::LogThrottle;
 pub use topic::{FIRST_TOPIC, TopicName, TopicNameError};
 pub use unsyncable::{offers_no_directory_sync, sync_all, sync_data};

@@ -1,21 +1,15 @@
 //! Parses the properties files that Kafka's tools use, and the JAAS entries in them. Error messages never quote a
 //! value, because it may be a password.
 
-use duramen_model::{lines_of, unmarked};
+use duramen_model::{decode_text, lines_of};
 use std::collections::BTreeMap;
 
 /// Property values by key. The values may be passwords.
 pub(crate) type Properties = BTreeMap<String, String>;
 
-/// Parses Java's properties format. As in Java, text that is not UTF-8 is read as Latin-1. As in Kafka, values are
-/// trimmed.
+/// Parses Java's properties format. As in Kafka, values are trimmed.
 pub(crate) fn parse(bytes: &[u8]) -> Result<Properties, String> {
-    let bytes = unmarked(bytes).map_err(|error| error.to_string())?;
-    if bytes.contains(&0) {
-        return Err("it is not text, or UTF-16 without a byte-order mark: save it as UTF-8".into());
-    }
-    let latin = |_| bytes.iter().copied().map(char::from).collect();
-    let text = std::str::from_utf8(&bytes).map_or_else(latin, str::to_owned);
+    let text = decode_text(bytes).map_err(|error| error.to_string())?;
     let mut lines = lines_of(&text).zip(1..);
     let mut properties = Properties::new();
     while let Some((line, number)) = lines.next() {

@@ -4,7 +4,7 @@ use super::encrypted_key;
 use super::properties::{self, Properties, jaas_options};
 use super::{KafkaError, KafkaFault};
 use duramen_metadata::access::scram::Scram;
-use duramen_model::unmarked;
+use duramen_model::decode_text;
 use duramen_store::{CaFileServerCertVerifier, outdated_certificate};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -141,9 +141,11 @@ fn pem(
         return Ok((!texts.is_empty()).then(|| blocks.into_bytes()));
     };
     let bytes = read(Path::new(&file))?;
-    let bytes = unmarked(&bytes).map_err(|error| format!("{file}: {error}"))?;
-    if bytes.windows(10).any(|some| some == b"-----BEGIN") {
-        return Ok(Some(bytes.into_owned()));
+    // Java's key stores are binary, and get the advice below.
+    if let Ok(text) = decode_text(&bytes)
+        && text.contains("-----BEGIN")
+    {
+        return Ok(Some(text.into_owned().into_bytes()));
     }
     let how = match store {
         "ssl.truststore" => "keytool -list -rfc -keystore FILE > ca.pem",
@@ -154,7 +156,7 @@ fn pem(
         _ => "openssl pkcs12 -nodes -in FILE -out client.pem",
     };
     Err(format!(
-        "{file} is not PEM, and JKS and PKCS #12 are not read: convert it with `{how}`, and name that in {store}.location"
+        "{file} is not PEM in UTF-8, and JKS and PKCS #12 are not read: convert it with `{how}`, and name that in {store}.location"
     ))
 }
 

@@ -161,15 +161,16 @@ fn old_formats_damage_and_large_batches_are_rejected_with_their_offset() {
 }
 
 #[test]
-fn properties_are_read_as_java_reads_them_in_any_encoding() {
+fn properties_are_read_as_java_reads_them_from_utf8_and_utf16() {
     let text = "# a comment \\\n! another\n  security.protocol = sasl_plaintext \nsasl.mechanism:SCRAM-SHA-512\n\
         sasl.jaas.config x.ScramLoginModule required \\\n   username=j\\u00fcrgen \\\n   password = \"p;ä =\\\\\"#\";\n\
         client.id=tool\n";
     let utf16 =
         [0xff, 0xfe].into_iter().chain(text.encode_utf16().flat_map(u16::to_le_bytes)).collect();
-    let latin = text.chars().map(|c| c as u8).collect();
+    let latin: Vec<u8> = text.chars().map(|c| c as u8).collect();
+    assert!(parse(&latin).unwrap_err().ends_with("save it as UTF-8"));
     let marked = format!("\u{feff}{}", text.replace('\n', "\r\n")).into_bytes();
-    for bytes in [text.into(), utf16, latin, marked, text.replace('\n', "\r").into_bytes()] {
+    for bytes in [text.into(), utf16, marked, text.replace('\n', "\r").into_bytes()] {
         let (security, unused) = KafkaSecurityConfig::of(parse(&bytes).unwrap()).unwrap();
         let login = security.login.unwrap();
         assert_eq!(

@@ -15,7 +15,6 @@ mod tests;
 
 pub use encoding_rs::Encoding;
 pub use jsonl::values_at;
-pub use text::unicode_of;
 
 use duramen_model::{Header, Timestamp};
 use text::{InputLine, InputLineSplitter};
@@ -185,7 +184,8 @@ impl InputFileReader {
         // MySQL escapes a line feed inside a value but not a carriage return, so a lone carriage return must not end
         // the line.
         let is_cr_text = options.escapes == Some(CsvEscapeStyle::Mysql);
-        Self { lines: InputLineSplitter::new(options.encoding, line_bytes_max, is_cr_text), parser }
+        let encoding = options.encoding.unwrap_or(encoding_rs::UTF_8);
+        Self { lines: InputLineSplitter::new(encoding, line_bytes_max, is_cr_text), parser }
     }
 
     /// Reads the next piece of the file.
@@ -197,7 +197,7 @@ impl InputFileReader {
         piece: &[u8],
         sink: &mut S,
     ) -> Result<(), S::Error> {
-        self.lines.push_bytes(piece, false, sink, |line, sink| self.parser.push_line(line, sink))
+        self.lines.push_bytes(piece, false, |line| self.parser.push_line(line, sink))
     }
 
     /// Emits the rows that were buffered to detect the header. Call this when the input has been idle for a while.
@@ -216,7 +216,7 @@ impl InputFileReader {
     /// # Errors
     /// Fails in the same cases as [`InputFileReader::push_bytes`].
     pub fn finish<S: InputRecordSink>(&mut self, sink: &mut S) -> Result<(), S::Error> {
-        self.lines.push_bytes(&[], true, sink, |line, sink| self.parser.push_line(line, sink))?;
+        self.lines.push_bytes(&[], true, |line| self.parser.push_line(line, sink))?;
         match &mut self.parser {
             InputFormatParser::Csv(csv) => csv.finish(sink),
             InputFormatParser::Jsonl(jsonl) => Ok(jsonl.finish()?),

@@ -56,12 +56,12 @@ const RECORDS: [&str; 2] =
 
 #[test]
 fn csv_as_people_save_it_gives_the_records_of_the_clean_file() {
-    let files: [(Vec<u8>, &str); 13] = [
+    let files: [(Vec<u8>, &str); _] = [
         (CLEAN.into(), ""),
         (format!("\u{feff}{}", CLEAN.replace('\n', "\r\n")).into(), ""),
         (CLEAN.trim_end().replace('\n', "\r").into(), ""),
         (utf16(&format!("\u{feff}{CLEAN}"), u16::to_be_bytes), ""),
-        (utf16(CLEAN, u16::to_le_bytes), "UTF-16LE"),
+        (utf16(&format!("\u{feff}{CLEAN}"), u16::to_le_bytes), ""),
         ("id;name\n007;Doe, Zoë\n\n  \n2;\"two\nlines\"\n;\n".into(), ""),
         ("id \tname\t\n007\tDoe, Zoë\t\n2\t\"two\nlines\"\t\n".into(), ""),
         ("sep=:\nid:name\n007:Doe, Zoë\n2:\"two\nlines\"\n".into(), ""),
@@ -80,7 +80,7 @@ fn csv_as_people_save_it_gives_the_records_of_the_clean_file() {
 
 #[test]
 fn an_ambiguous_csv_file_is_an_error_that_names_line_and_remedy() {
-    let files: [(&[u8], usize, &str, &str); 15] = [
+    let files: [(&[u8], usize, &str, &str); _] = [
         (b"a,b;c\nx,y;z\n", 0, "line 1 can be split", "--separator ';'"),
         (b"Report\na,b\nx,y\n", 0, "line 2 has a value in column 2", "--header-line 2"),
         (b"By,Ada\nOn,Monday\n\na,b,c\nx,y,z\n", 0, "line 4 has a value", "--header-line 4"),
@@ -93,8 +93,12 @@ fn an_ambiguous_csv_file_is_an_error_that_names_line_and_remedy() {
         (b"a,b\nx,y\nz,\"open\nv,w\n", 1, "line 3 has a quote that is not closed", "ends"),
         (b"a,b\nz,\"open\nv,\"w\"\n", 0, "line 2 has a quote that is not closed", "line 3"),
         (b"a,b\nx,K\xf6ln\n", 0, "line 2 is not UTF-8", "--encoding windows-1252"),
-        (b"\x1f\x8b\x08\0\0", 0, "line 1", "gzip -dc"),
-        (b"PK\x03\x04\x14", 0, "line 1", "spreadsheet"),
+        (b"\x1f\x8b\x08\0\0", 0, "line 1", "unpack a compressed file"),
+        (b"PK\x03\x04\x14\0", 0, "line 1", "spreadsheet"),
+        (b"a\0\n\0x\0\n\0", 0, "line 1 contains NUL", "--encoding utf-16le"),
+        (b"\0a\0\n\0x\0\n", 0, "line 1 contains NUL", "--encoding utf-16be"),
+        (b"\xff\xfe\0\0a\0\0\0", 0, "line 1 contains NUL", "UTF-32"),
+        (b"\xff\xfea\0\n\0x", 0, "line 2 is not UTF-16LE", "cut off"),
         (b"{\"a\":1,\"b\":2}\n", 0, "line 1 is not CSV", "--input jsonl"),
     ];
     for (file, records, start, remedy) in files {
@@ -108,13 +112,17 @@ fn an_ambiguous_csv_file_is_an_error_that_names_line_and_remedy() {
 fn flags_settle_what_a_csv_file_leaves_open() {
     let plain = InputOptions::default;
     let columns = Some(vec!["a".into(), "b".into()]);
-    let cases: [(InputOptions, &[u8]); 6] = [
+    let unmarked = utf16("a,b\nö,\n", u16::to_le_bytes);
+    let latin = || InputOptions { encoding: Encoding::for_label(b"latin1"), ..plain() };
+    let cases: [(InputOptions, &[u8]); _] = [
         (InputOptions { separator: Some(b';'), ..plain() }, "a;b\nö;\n".as_bytes()),
         (InputOptions { header_line: Some(2), ..plain() }, "x,y\na,b\nö,\n".as_bytes()),
         (InputOptions { columns, from_line: 2, ..plain() }, "x,x\nö,\n".as_bytes()),
         (InputOptions { from_line: 3, ..plain() }, "a,b\n\"x,y,z\nö,\n".as_bytes()),
         (InputOptions { pads_rows: true, ..plain() }, "a,b\nö\n".as_bytes()),
-        (InputOptions { encoding: Encoding::for_label(b"latin1"), ..plain() }, b"a,b\n\xf6,\n"),
+        (latin(), b"a,b\n\xf6,\n"),
+        (latin(), "\u{feff}a,b\nö,\n".as_bytes()),
+        (InputOptions { encoding: Encoding::for_label(b"utf-16le"), ..plain() }, &unmarked),
     ];
     for (options, file) in cases {
         let found = read(InputFormat::Csv, &options, file);

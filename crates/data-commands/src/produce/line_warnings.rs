@@ -1,7 +1,7 @@
 //! Warns about input lines that may not be stored as the user intended, such as lines that end with CRLF. The records
 //! themselves are never changed. This module does no I/O.
 
-use crate::input::unicode_of;
+use crate::input::Encoding;
 
 const DECODING_FLAGS: &str = "--input csv and --input jsonl";
 
@@ -13,16 +13,16 @@ pub struct InputLineWarnings {
 }
 
 impl InputLineWarnings {
-    /// Returns a note if the first line has a byte-order mark or looks like UTF-16.
+    /// Returns a note if the first line has a byte-order mark.
     pub fn encoding(first_line: &[u8]) -> Option<String> {
-        let name = unicode_of(first_line)?.0.name();
+        let name = Encoding::for_bom(first_line)?.0.name();
         Some(match name {
             "UTF-8" => format!(
                 "the input begins with a byte-order mark, which becomes part of the first record; \
                  {DECODING_FLAGS} remove it"
             ),
             _ => format!(
-                "the input looks like {name}, but is split and stored as bytes; {DECODING_FLAGS} decode \
+                "the input is {name}, but is split and stored as bytes; {DECODING_FLAGS} decode \
                  it, and so does `iconv -f {name} -t UTF-8`"
             ),
         })

@@ -6,7 +6,7 @@ use super::serve::HttpLimits;
 use crate::net::request_body::{RETRY_AFTER, RequestBodyReadError};
 use axum::body::Body;
 use bytes::Bytes;
-use duramen_model::unmarked;
+use duramen_model::decode_text;
 use http::StatusCode;
 use http_body::Body as _;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
@@ -20,7 +20,7 @@ use std::borrow::Cow;
 /// - 413 if the body is too large. A declared length is checked before anything is read.
 /// - 408 if the body does not arrive in time.
 /// - 429 if the memory budget for incomplete requests is exhausted.
-/// - 400 if the connection breaks, or if the body has a UTF-16 byte-order mark but is not valid UTF-16.
+/// - 400 if the connection breaks, or if the body is neither UTF-8 nor UTF-16 with a byte-order mark.
 pub async fn read(body: Body, limits: &HttpLimits) -> Result<Bytes, HttpError> {
     to_utf8_without_bom(read_raw(body, limits).await?)
 }
@@ -55,8 +55,8 @@ pub async fn read_raw(body: Body, limits: &HttpLimits) -> Result<Bytes, HttpErro
 
 /// Converts a body to UTF-8, and removes the byte-order mark that Windows shells and editors put before JSON.
 fn to_utf8_without_bom(body: Bytes) -> Result<Bytes, HttpError> {
-    match unmarked(&body) {
-        Ok(Cow::Borrowed(text)) => Ok(body.slice_ref(text)),
+    match decode_text(&body) {
+        Ok(Cow::Borrowed(text)) => Ok(body.slice_ref(text.as_bytes())),
         Ok(Cow::Owned(text)) => Ok(text.into()),
         Err(error) => {
             Err(HttpError::invalid(format!("the request's body cannot be read: {error}")))

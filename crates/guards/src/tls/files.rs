@@ -2,7 +2,7 @@
 
 use super::credentials::Credentials;
 use super::revocation::{self, Crl};
-use duramen_model::unmarked;
+use duramen_model::decode_text;
 use std::fmt;
 use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -145,21 +145,21 @@ impl TlsFiles {
 /// not end with a line break, `cat` joins it to the next one as `-----END …----------BEGIN …-----`, and the parser
 /// would silently skip the second section.
 pub(super) fn normalize_pem(file: &Path, pem: &[u8]) -> Result<Vec<u8>, TlsError> {
-    const BEGIN: &[u8] = b"-----BEGIN ";
-    let pem = unmarked(pem).map_err(|error| TlsError::content(file, error))?;
-    let mut lines = Vec::with_capacity(pem.len());
+    const BEGIN: &str = "-----BEGIN ";
+    let pem = decode_text(pem)
+        .map_err(|error| TlsError::content(file, format!("it is not PEM: {error}")))?;
+    let mut lines = String::with_capacity(pem.len());
     let mut rest = &*pem;
-    while let Some(at) = rest.windows(BEGIN.len()).position(|bytes| bytes == BEGIN) {
-        let (before, from) = rest.split_at(at);
-        lines.extend_from_slice(before);
-        if before.trim_ascii_end().ends_with(b"-----") {
-            lines.push(b'\n');
+    while let Some((before, after)) = rest.split_once(BEGIN) {
+        lines.push_str(before);
+        if before.trim_ascii_end().ends_with("-----") {
+            lines.push('\n');
         }
-        lines.extend_from_slice(BEGIN);
-        rest = &from[BEGIN.len()..];
+        lines.push_str(BEGIN);
+        rest = after;
     }
-    lines.extend_from_slice(rest);
-    Ok(lines)
+    lines.push_str(rest);
+    Ok(lines.into_bytes())
 }
 
 /// Like [`read`], but returns `None` if the file does not exist.
