@@ -93,7 +93,7 @@ fn check_csv_round_trip(value: &[u8]) {
         serde_json::from_slice(json).expect("an object of texts")
     };
     let mut row = object(value);
-    // Add a fixed cell, so that the row cannot be mistaken for an empty line, a header or a `sep=` line.
+    // Add a fixed cell, so that the row cannot be mistaken for an empty line or a header.
     row.insert(String::from("\rfirst"), "cell".into());
     let cells: Vec<_> =
         row.values().map(|cell| format!("\"{}\"", cell.replace('"', "\"\""))).collect();
@@ -108,7 +108,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let files: [(u8, &[u8]); 10] = [
         (0, b"Report\n\nid,name\n1,\"Doe, \"\"J\"\"\"\n2,\"two\nlines\"\n"),
         (0, b"\xff\xfea\0\t\0b\0\r\0\n\0x\0\t\0y\0"),
-        (1, b"\xef\xbb\xbfsep=;\r\n;id;n\r\n0;1;2,5\r\n1;2\r\n"),
+        (1, b"\xef\xbb\xbfrow;id;n\r\n0;1;2,5\r\n1;2\r\n"),
         (2, b"ada, \"1\" \nbob, 2\n"),
         (3, b"{\"a\":{\"b\":[\"k\"]}}\n\n{\"a\":null}\n[1]\n"),
         (4, b"{\"partition\":1,\"timestamp\":5,\"key_base64\":\"/w==\",\"value\":null}\n"),

@@ -2,8 +2,7 @@
 //! I/O. Start reading at `InputFileReader`, which passes records to an `InputRecordSink`.
 //!
 //! The input arrives in pieces, and the result does not depend on where they are split. Memory use is bounded by one
-//! line or row, plus the first lines of a CSV file. Anything ambiguous results in a note or an error. The module is
-//! public so that fuzz targets can reach it.
+//! line or row, plus the first lines of a CSV file. The module is public so that fuzz targets can reach it.
 
 mod csv;
 mod jsonl;
@@ -53,11 +52,9 @@ pub struct InputOptions {
     pub header_line: Option<u64>,
     /// CSV: whether cells that are missing at the end of a row count as empty.
     pub pads_rows: bool,
-    /// CSV: the quote character. If `None`, the reader assumes `"`, and reports a note or an error if the file suggests
-    /// otherwise.
+    /// CSV: the quote character. The default is `"`.
     pub quote: Option<CsvQuoteCharacter>,
-    /// CSV: the style of backslash escapes. If `None`, the reader assumes that there are no escapes, and reports a note
-    /// if the file suggests otherwise.
+    /// CSV: the style of backslash escapes. By default there are none.
     pub escapes: Option<CsvEscapeStyle>,
     /// JSON Lines: whether lines that are not valid JSON are accepted as records. If so, lines are not trimmed.
     pub allows_text: bool,

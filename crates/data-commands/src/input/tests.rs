@@ -64,9 +64,7 @@ fn csv_as_people_save_it_gives_the_records_of_the_clean_file() {
         (utf16(&format!("\u{feff}{CLEAN}"), u16::to_le_bytes), ""),
         ("id;name\n007;Doe, Zoë\n\n  \n2;\"two\nlines\"\n;\n".into(), ""),
         ("id \tname\t\n007\tDoe, Zoë\t\n2\t\"two\nlines\"\t\n".into(), ""),
-        ("sep=:\nid:name\n007:Doe, Zoë\n2:\"two\nlines\"\n".into(), ""),
         ("id, name\n007, \"Doe, Zoë\" \n2, \"two\nlines\"\n".into(), "space after each"),
-        ("id,name\n007,\"Doe, Zoë\",\n2,\"two\nlines\",\n".into(), "more separators"),
         (format!("Report\n\n{CLEAN}").into(), "title above line 3"),
         (format!("Report,\n,\n{CLEAN}").into(), "title above line 3"),
         (format!("{CLEAN}\u{feff}id,name\n").into(), "line 5 repeats"),
@@ -86,6 +84,9 @@ fn an_ambiguous_csv_file_is_an_error_that_names_line_and_remedy() {
         (b"By,Ada\nOn,Monday\n\na,b,c\nx,y,z\n", 0, "line 4 has a value", "--header-line 4"),
         (b"ada,1\nbob,2\n", 0, "line 1 cannot be the header", "--columns"),
         (b"a,a\nx,y\n", 0, "line 1 cannot be the header", "two columns are called \"a\""),
+        (b"sep=;\na;b\nx;y\n", 0, "line 2 has a value in column 2", "--header-line 2"),
+        (b",b\n0,y\n", 0, "line 2 has a value in column 1", "--columns a,b,… --from-line 2"),
+        (b"a,b\nx,y,\n", 0, "line 2 has 3 cells", "--columns"),
         (b"a,,c\nx,y,z\n", 0, "line 2 has a value in column 2", "--from-line 2"),
         (b"a,b\nx,y\nb,a\nw,v\n", 1, "line 3 is a header with another", "--header-line 3"),
         (b"a,b\nx,y\nz\n", 1, "line 3 has 1 cell", "--pad-rows"),
@@ -167,21 +168,14 @@ fn quotes_in_a_file_with_tabs_join_no_rows_in_silence() {
 }
 
 #[test]
-fn a_doubtful_quote_or_backslash_names_its_flag() {
+fn an_error_from_other_quotes_or_escapes_names_their_flag() {
     for (file, flag) in [
-        ("a\tb\n1\t\"Hello\"\n", "--quote none"),
         ("a\tb\n1\t\"x\n2\n3\ty\"\n", "--quote none"),
-        ("a|b\n1|\"x\n2|y\"\n", "--quote none"),
-        ("a\tb\tc\n1\t\"\t\"\n", "--quote none"),
-        ("a,b\n1,'x'\n", "--quote \"'\""),
         ("a,b\n1,'x, y'\n", "--quote"),
         ("a,b\n1,\"say \\\"hi\\\" now\"\n", "--escapes spark"),
-        ("a,b\n1,\"5\\\"\"\n2,x\"\n", "--escapes spark"),
-        ("a\tb\n1\t\\N\n", "--escapes mysql"),
-        ("a\tb\tc\n1\tx\\\ny\tz\n", "--escapes mysql"),
     ] {
         let found = read(InputFormat::Csv, &by("a"), file);
-        assert!(found.error.contains(flag) || found.notes.contains(flag), "{file} {found:?}");
+        assert!(found.error.contains(flag), "{file} {found:?}");
     }
     let found =
         read(InputFormat::Csv, &by("a"), "\"a\"\t\"b\"\n\"1\"\t\"24\"\" screen\"\n2\t3\"\n");
@@ -256,16 +250,10 @@ fn a_header_and_rows_may_begin_like_comments() {
 }
 
 #[test]
-fn a_repeated_header_is_left_out_also_if_its_first_column_has_no_name() {
-    let found = read(InputFormat::Csv, &by("id"), ",id\n0,x\n,id\n0,y\n");
-    assert!(found.records.len() == 2 && found.notes.contains("line 3 repeats"), "{found:?}");
-}
-
-#[test]
 fn a_continued_file_is_read_as_the_whole_one() {
-    let csv = format!(",ID\n{}", "0,x,\n".repeat(200));
+    let csv = format!("n,ID,\n{}", "0,x,\n".repeat(200));
     let found = read(InputFormat::Csv, &InputOptions { from_line: 201, ..by("id") }, csv);
-    assert_eq!(found.records, [r#"x {"column1":"0","ID":"x"}"#], "{found:?}");
+    assert_eq!(found.records, [r#"x {"n":"0","ID":"x"}"#], "{found:?}");
     let found =
         read(InputFormat::Jsonl, &InputOptions { from_line: 2, ..by("k") }, "{\"k\":1}\n{}\n");
     assert_eq!(found.records, ["- {}"], "{found:?}");

@@ -10,8 +10,6 @@ use std::collections::BTreeSet;
 const SEPARATORS: [u8; 4] = [b',', b';', b'\t', b'|'];
 /// The maximum number of title rows above the header row that are detected and skipped automatically.
 const TITLE_ROWS_MAX: usize = 5;
-/// The name given to an unnamed first column. pandas and R export their row index as such a column.
-pub const UNNAMED_FIRST_COLUMN: &str = "column1";
 
 /// The first lines of a CSV file, each with its line number.
 pub type CsvLeadingLines = [(u64, String)];
@@ -25,11 +23,7 @@ pub struct CsvLayout {
     pub first_line: u64,
     /// Whether spaces around cells are removed.
     pub trims: bool,
-    /// The maximum number of cells allowed in a row. Normally this is the number of column names. If the first data
-    /// rows all have the same, larger number of cells, that number is used instead.
-    pub width: usize,
     pub key_column: Option<usize>,
-    pub has_quoted_header: bool,
 }
 
 /// A row parsed from the first lines of the file.
@@ -39,7 +33,6 @@ pub struct CsvSampleRow {
     /// The trimmed cells. A row that cannot be split is a single cell.
     pub cells: Vec<String>,
     is_spaced: bool,
-    is_quoted: bool,
     error: Option<InputError>,
 }
 
@@ -87,12 +80,6 @@ impl CsvLayout {
             None => header(first, &data, options, sink)?,
         };
         let key_column = key_column(&names, first.line, options)?;
-        let common = data.first().map(|row| row.cells.len());
-        let common = common.filter(|width| data.iter().all(|row| row.cells.len() == *width));
-        let width = common.unwrap_or(0).max(names.len());
-        if width > names.len() && data.iter().all(|row| extent(&row.cells) <= names.len()) {
-            sink.note("rows end with more separators than there are columns; those are left out");
-        }
         if first.is_spaced {
             let line = first.line;
             sink.note(&format!(
@@ -102,8 +89,7 @@ impl CsvLayout {
         }
         let first_line = first_line.max(options.from_line);
         let trims = first.is_spaced;
-        let has_quoted_header = first.is_quoted && options.columns.is_none();
-        Ok(Some(Self { dialect, names, first_line, trims, width, key_column, has_quoted_header }))
+        Ok(Some(Self { dialect, names, first_line, trims, key_column }))
     }
 }
 
@@ -117,28 +103,13 @@ pub fn split(head: &CsvLeadingLines, dialect: CsvDialect) -> Vec<CsvSampleRow> {
             Err(error) => (vec![text.clone()], Some(error)),
         };
         let is_spaced = rows.is_spaced();
-        let is_quoted = rows.quoted_cells().next().is_some();
-        found.push(CsvSampleRow {
-            line: rows.line,
-            last_line: *number,
-            cells,
-            is_spaced,
-            is_quoted,
-            error,
-        });
+        found.push(CsvSampleRow { line: rows.line, last_line: *number, cells, is_spaced, error });
     }
     if let Err(error) = rows.finish() {
         let line = rows.line;
         let last_line = rows.last_line;
         let cells = vec!["\"".into()];
-        found.push(CsvSampleRow {
-            line,
-            last_line,
-            cells,
-            is_spaced: false,
-            is_quoted: false,
-            error: Some(error),
-        });
+        found.push(CsvSampleRow { line, last_line, cells, is_spaced: false, error: Some(error) });
     }
     found
 }
@@ -208,7 +179,7 @@ fn header(
     sink: &mut impl InputRecordSink,
 ) -> Result<Vec<String>, InputError> {
     let line = row.line;
-    let mut names = row.cells.clone();
+    let names = row.cells.clone();
     if names[0].starts_with("{\"") {
         return Err(InputError::new(
             line,
@@ -224,12 +195,6 @@ fn header(
     let wrong = |cause: String, advice: String| {
         Err(InputError::new(line, "cannot be the header", cause, advice))
     };
-    if names[0].is_empty() && row.filled() + 1 == names.len() && has_value(data, 0) {
-        sink.note(&format!(
-            "the first column has no name in line {line}, and is called {UNNAMED_FIRST_COLUMN}"
-        ));
-        names[0] = UNNAMED_FIRST_COLUMN.into();
-    }
     for below in data.iter().filter(|below| below.line >= options.from_line) {
         let is_unnamed = |column: &usize| names.get(*column).is_none_or(String::is_empty);
         let mut filled = (0..below.cells.len()).filter(|column| !below.cells[*column].is_empty());
@@ -266,10 +231,6 @@ fn header(
         sink.note(&format!("line {line} names the columns: {}", listed(&names)));
     }
     Ok(names)
-}
-
-fn has_value(rows: &[&CsvSampleRow], column: usize) -> bool {
-    rows.iter().any(|row| row.cells.get(column).is_some_and(|cell| !cell.is_empty()))
 }
 
 /// Whether a text has digits and no letters, as numbers and dates do.

@@ -1,6 +1,5 @@
 //! The CSV reader. It buffers the first lines until they reveal the file's layout, and then streams the rows.
 
-mod ambiguity;
 mod comments;
 mod layout;
 mod rows;
@@ -44,10 +43,6 @@ impl CsvReader {
     ) -> Result<(), S::Error> {
         if let Some(table) = &mut self.converter {
             return table.push_line(line, sink);
-        }
-        if let (1, Some(separator)) = (line.number, declared_separator(line.text)) {
-            self.options.separator.get_or_insert(separator);
-            return Ok(());
         }
         let first_line = match self.options.columns {
             Some(_) => self.options.from_line,
@@ -118,14 +113,4 @@ impl CsvReader {
             table.push_line(InputLine { number: *number, text }, sink)
         })
     }
-}
-
-/// Parses the separator from a first line such as `sep=;`, as Excel writes it.
-fn declared_separator(line: &str) -> Option<u8> {
-    let line = line.trim_end_matches('\n').trim_matches('"');
-    let (word, rest) = line.split_at_checked(4)?;
-    let separator = *rest.as_bytes().first()?;
-    let is_usable = separator == b'\t' || (separator.is_ascii_punctuation() && separator != b'"');
-    let is_alone = rest.bytes().all(|byte| byte == separator);
-    (word.eq_ignore_ascii_case("sep=") && is_usable && is_alone).then_some(separator)
 }

@@ -10,11 +10,9 @@ use crate::input::{CsvEscapeStyle, CsvQuoteCharacter, InputError, InputOptions, 
 const CELLS_MAX: usize = 16_384;
 
 /// The text that stands for a null value in files exported by MySQL and PostgreSQL.
-pub const NULL: &str = "\\N";
+const NULL: &str = "\\N";
 pub const QUOTES_ARE_TEXT: &str =
     "if quotes are ordinary characters in this file, give --quote none";
-pub const BACKSLASHES_ESCAPE: &str =
-    "if backslashes escape characters in this file, give --escapes spark or --escapes mysql";
 
 /// The separator, the quote character and the escape style that a CSV file uses.
 #[derive(Debug, Clone, Copy)]
@@ -52,11 +50,6 @@ pub struct CsvRowParser {
     pub line: u64,
     /// The number of the last input line that was added to the current row.
     pub last_line: u64,
-    /// For a row that spans several lines, the minimum and maximum number of cells that its lines would have if quotes
-    /// were ordinary characters.
-    pub line_cells: Option<(usize, usize)>,
-    /// Whether a line of the row has a backslash.
-    pub has_backslash: bool,
 }
 
 impl CsvRowParser {
@@ -68,8 +61,6 @@ impl CsvRowParser {
             unfinished_cell: None,
             line: 0,
             last_line: 0,
-            line_cells: None,
-            has_backslash: false,
         }
     }
 
@@ -81,21 +72,12 @@ impl CsvRowParser {
             self.text.clear();
             self.cells.clear();
             self.line = line.number;
-            self.line_cells = None;
-            self.has_backslash = false;
             text = line.without_bom();
             if text == "\n" {
                 return Ok(true);
             }
         }
-        self.has_backslash |= text.contains('\\');
-        let has_ended = self.split(text.as_bytes())?;
-        if (!has_ended || self.last_line > self.line) && !text.trim().is_empty() {
-            let cells = text.matches(char::from(self.dialect.separator)).count() + 1;
-            let (fewest, most) = self.line_cells.unwrap_or((cells, cells));
-            self.line_cells = Some((fewest.min(cells), most.max(cells)));
-        }
-        Ok(has_ended)
+        self.split(text.as_bytes())
     }
 
     /// Fails if the input ended within a row.
@@ -219,33 +201,27 @@ impl CsvRowParser {
             _ => {
                 let cause =
                     format!("text follows the closing quote of cell {}", self.cells.len() + 1);
-                Err(InputError::new(
-                    self.line,
-                    "has a misplaced quote",
-                    cause,
-                    self.quoting_advice(),
-                ))
+                Err(InputError::new(self.line, "has a misplaced quote", cause, quoting_advice()))
             }
         }
     }
 
     fn unclosed(&self, cell: CsvCell, cause: &str) -> InputError {
         if cell.is_quoted {
-            let advice = self.quoting_advice();
+            let advice = quoting_advice();
             return InputError::new(self.line, "has a quote that is not closed", cause, advice);
         }
         let advice = "if backslashes are ordinary characters in this file, leave out --escapes";
         InputError::new(self.line, "has a cell that a backslash continues", cause, advice)
     }
+}
 
-    fn quoting_advice(&self) -> String {
-        let mut advice = format!("{QUOTES_ARE_TEXT}\n");
-        if self.has_backslash && self.dialect.escapes == CsvEscapeStyle::None {
-            advice += &format!("{BACKSLASHES_ESCAPE}\n");
-        }
-        advice
-            + "or enclose the whole cell in quotes, and write each quote within it twice: \"5\"\" disk\""
-    }
+fn quoting_advice() -> String {
+    format!(
+        "{QUOTES_ARE_TEXT}\n\
+         if backslashes escape characters in this file, give --escapes spark or --escapes mysql\n\
+         or enclose the whole cell in quotes, and write each quote within it twice: \"5\"\" disk\""
+    )
 }
 
 fn spaces(text: &[u8]) -> usize {

@@ -1,8 +1,7 @@
 //! Turns the rows of a CSV file into JSON objects, once its layout is known.
 
-use super::ambiguity::CsvAmbiguityDetector;
-use super::layout::{CsvLayout, UNNAMED_FIRST_COLUMN, flag_value};
-use super::rows::CsvRowParser;
+use super::layout::{CsvLayout, flag_value};
+use super::rows::{CsvRowParser, QUOTES_ARE_TEXT};
 use crate::input::text::InputLine;
 use crate::input::{InputError, InputOptions, InputRecord, InputRecordSink, listed, quoted};
 use std::collections::BTreeSet;
@@ -22,8 +21,9 @@ enum CsvRowWarningKind {
 pub struct CsvToJsonConverter {
     layout: CsvLayout,
     pads_rows: bool,
+    /// Whether the file has tabs, and the user has not said what its quotes mean.
+    may_have_literal_quotes: bool,
     rows: CsvRowParser,
-    ambiguities: CsvAmbiguityDetector,
     /// Each column name as a JSON key, including the colon. Empty for an unnamed column.
     json_keys: Vec<Vec<u8>>,
     object: Vec<u8>,
@@ -42,13 +42,13 @@ impl CsvToJsonConverter {
         };
         let labels = layout.names.iter().map(label).collect();
         let rows = CsvRowParser::new(layout.dialect);
-        let ambiguities = CsvAmbiguityDetector::new(&layout, options);
+        let may_have_literal_quotes = layout.dialect.separator == b'\t' && options.quote.is_none();
         let pads_rows = options.pads_rows;
         Self {
             layout,
             pads_rows,
+            may_have_literal_quotes,
             rows,
-            ambiguities,
             json_keys: labels,
             object: Vec::new(),
             noted: BTreeSet::new(),
@@ -63,8 +63,10 @@ impl CsvToJsonConverter {
         if line.number < self.layout.first_line || !self.rows.push(line)? {
             return Ok(());
         }
-        let Self { layout, rows, ambiguities, json_keys: labels, object, noted, pads_rows } = self;
-        ambiguities.check(layout, rows, sink)?;
+        if self.may_have_literal_quotes {
+            check_no_rows_are_joined(&self.rows)?;
+        }
+        let Self { layout, rows, json_keys: labels, object, noted, pads_rows, .. } = self;
         let mut cells: Vec<&str> = rows.cells(layout.trims).collect();
         if cells.iter().all(|cell| cell.trim().is_empty()) {
             return Ok(());
@@ -75,10 +77,7 @@ impl CsvToJsonConverter {
                 sink.note(&format!("line {line} {text}"));
             }
         };
-        check(layout, &cells, line, *pads_rows).map_err(|error| InputError {
-            advice: error.advice + ambiguities.advice(rows).as_str(),
-            ..error
-        })?;
+        check(layout, &cells, line, *pads_rows)?;
         cells.resize(labels.len(), "");
         if is_header_again(&layout.names, &cells, line)? {
             note(
@@ -129,6 +128,22 @@ impl CsvToJsonConverter {
     }
 }
 
+/// Fails if a row's only quoted cells span lines and contain tabs. Many programs write tab-separated files without
+/// quoting, and two literal quotes in such a file would silently join the rows between them.
+fn check_no_rows_are_joined(rows: &CsvRowParser) -> Result<(), InputError> {
+    let is_joined = rows.quoted_cells().all(|cell| cell.contains('\n'))
+        && rows.quoted_cells().any(|cell| cell.contains('\t'));
+    if !is_joined {
+        return Ok(());
+    }
+    Err(InputError::new(
+        rows.line,
+        "can be read in two ways",
+        format!("a quote joins lines {} to {} into one row", rows.line, rows.last_line),
+        format!("{QUOTES_ARE_TEXT}\nif they enclose cells, give --quote '\"'"),
+    ))
+}
+
 /// Fails unless the cells match the columns. A surplus cell is an error even if it is empty, because an unquoted
 /// separator may have shifted the others.
 fn check(layout: &CsvLayout, cells: &[&str], line: u64, pads_rows: bool) -> Result<(), InputError> {
@@ -155,8 +170,9 @@ fn check(layout: &CsvLayout, cells: &[&str], line: u64, pads_rows: bool) -> Resu
             format!("the value is {}", quoted(cells[column])),
             "remove it, or name all columns: --columns a,b,…",
         )),
-        _ if stray.is_some() || count > layout.width => wrong_length(
-            "quote each cell that contains the separator, or name all columns with --columns",
+        _ if stray.is_some() || count > names.len() => wrong_length(
+            "quote each cell that contains the separator, or name all columns with --columns\n\
+             if the file quotes in another way, give --quote or --escapes",
         ),
         _ => Ok(()),
     }
@@ -165,9 +181,7 @@ fn check(layout: &CsvLayout, cells: &[&str], line: u64, pads_rows: bool) -> Resu
 /// Returns whether a row repeats the header, as in concatenated files. Fails if the names are in a different order,
 /// because the rows below would get the wrong names.
 fn is_header_again(names: &[String], cells: &[&str], line: u64) -> Result<bool, InputError> {
-    let is_name = |name: &String, cell: &str| {
-        name == cell.trim() || (name == UNNAMED_FIRST_COLUMN && cell.trim().is_empty())
-    };
+    let is_name = |name: &String, cell: &str| name == cell.trim();
     if names.len() < 2 {
         return Ok(false);
     }
