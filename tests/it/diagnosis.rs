@@ -178,7 +178,7 @@ fn a_slow_disk_is_remembered_for_any_request_and_at_every_durability() {
             // The pool may still be finishing the sync that was logged.
             let is_past = |explained: &Explanation| {
                 explained.reason == Reason::SlowFlush
-                    && explained.sentence.contains("in the last minute took 5 min")
+                    && explained.sentence.contains("in the last minute took 5m ")
             };
             until_async("it is remembered", async || scenario.explanations().iter().any(is_past))
                 .await;

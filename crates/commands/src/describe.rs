@@ -6,7 +6,7 @@ use crate::{ClusterAddress, Failure, block_on};
 use clap::Args;
 use duramen_client::wire::convert::durability_from_wire;
 use duramen_client::wire::pb::duramen::v1::{DescribeResponse, Partition, ReplicaProgress};
-use duramen_ops::settings::ByteSize;
+use duramen_model::format_size;
 use serde_json::json;
 use std::fmt::Write;
 
@@ -127,7 +127,7 @@ fn as_table(description: &DescribeResponse, names: &NodeNamesById) -> String {
             names.short(leader(partition).unwrap_or(0)),
             partition.start_offset.to_string(),
             partition.high_watermark.to_string(),
-            ByteSize(partition.size_bytes).approximate(),
+            format_size(partition.size_bytes),
             partition.segments.to_string(),
             partition.term.to_string(),
             durability(partition).to_owned(),
@@ -178,12 +178,12 @@ fn remarks(description: &DescribeResponse) -> String {
         }
         if let Some(known) = &partition.tiering {
             let id = partition.id;
-            let bytes = ByteSize(known.stored_bytes).approximate();
+            let bytes = format_size(known.stored_bytes);
             text += &format!("\npartition {id}: {bytes} in the object store; {}\n", known.reason);
         }
         if let Some(known) = &partition.compaction {
             let id = partition.id;
-            let bytes = ByteSize(known.reclaimed_bytes).approximate();
+            let bytes = format_size(known.reclaimed_bytes);
             text +=
                 &format!("\npartition {id}: compaction has reclaimed {bytes}; {}\n", known.reason);
         }

@@ -23,6 +23,7 @@ pub mod schema;
 mod text;
 mod throttle;
 mod topic;
+mod units;
 mod unsyncable;
 
 pub use caller::{Caller, Proof};
@@ -40,6 +41,7 @@ pub use record::{Header, Payload, Record};
 pub use text::{decode_text, lines_of, text_of};
 pub use throttle::LogThrottle;
 pub use topic::{FIRST_TOPIC, TopicName, TopicNameError};
+pub use units::{format_duration, format_size};
 pub use unsyncable::{offers_no_directory_sync, sync_all, sync_data};
 
 use std::fmt;

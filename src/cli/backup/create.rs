@@ -12,6 +12,7 @@ use duramen::log::batch::BatchLimits;
 use duramen_client::wire::notes::two_replicas_warning;
 use duramen_commands::support::path;
 use duramen_commands::{ClusterAddress, Failure, FailureClass};
+use duramen_model::format_duration;
 use duramen_ops::settings::ByteSize;
 use duramen_ops::signals::wait_for_stop_signal;
 use duramen_store::{Location, Store};
@@ -173,7 +174,7 @@ pub(super) async fn run(args: CreateArgs) -> Result<(), Failure> {
         not_copied: Vec::new(),
     };
     let Some(interval) = args.every else { return runs.run_once().await };
-    match args.keep.map(|keep| indicatif::HumanDuration(interval.saturating_mul(keep))) {
+    match args.keep.map(|keep| format_duration(interval.saturating_mul(keep))) {
         Some(time) => note(&format!(
             "--keep deletes the backups of this series that are older than about {time}"
         )),

@@ -10,7 +10,7 @@ use duramen::backup::{self, BackupError, LEASE, ProgressReporter, VerifyDepth};
 use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::support::shape::OutputFormatArgs;
 use duramen_commands::{Failure, block_on};
-use duramen_model::TopicName;
+use duramen_model::{TopicName, format_size};
 use duramen_store::{Patience, Store};
 use report::{
     BackupCheckResult, BackupDeleteReport, BackupListReport, BackupSummary, BackupVerifyReport,
@@ -142,11 +142,7 @@ pub(super) async fn with_progress<T>(
         progress.show(done, total, if total == 0 { first } else { "copying" }.into());
         tick += 1;
         if tick.is_multiple_of(TICKS_PER_LINE) && !std::io::stderr().is_terminal() {
-            progress.note(&format!(
-                "{} of {} done",
-                report::format_size(done),
-                report::format_size(total)
-            ));
+            progress.note(&format!("{} of {} done", format_size(done), format_size(total)));
         }
     }
 }

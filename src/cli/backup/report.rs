@@ -3,8 +3,9 @@
 use duramen::backup::Manifest;
 use duramen_commands::support::table::align;
 use duramen_model::escape::one_line;
-use duramen_model::{Clock, SystemClock, TopicName};
+use duramen_model::{Clock, SystemClock, TopicName, format_duration, format_size};
 use serde::Serialize;
+use std::time::Duration;
 
 #[derive(Serialize)]
 pub(super) struct BackupSummary {
@@ -64,11 +65,7 @@ pub fn age_ms(taken_ms: i64) -> u64 {
 }
 
 pub fn format_lag(age_ms: u64) -> String {
-    format!("{}.{} s behind", age_ms / 1000, age_ms % 1000 / 100)
-}
-
-pub fn format_size(bytes: u64) -> String {
-    indicatif::HumanBytes(bytes).to_string()
+    format!("{} behind", format_duration(Duration::from_millis(age_ms)))
 }
 
 impl BackupSummary {

@@ -13,7 +13,7 @@ use duramen_edge::{CacheListing, EdgeCache, LIST_PATH};
 use duramen_frontends::net::drain::GracefulShutdownSignal;
 use duramen_frontends::net::listener::listen;
 use duramen_http_client::{HttpTransportError, SingleHostHttpClient};
-use duramen_model::{SystemClock, with_causes};
+use duramen_model::{SystemClock, format_size, with_causes};
 use duramen_ops::logger;
 use duramen_ops::settings::{ByteSize, LoggerSettings};
 use duramen_ops::signals::{SignalAction as Asked, UnixSignalListener};
@@ -183,7 +183,7 @@ fn as_table(listing: &CacheListing) -> String {
     let rows = listing.entries.iter().map(|entry| {
         let age = seconds(entry.age_s);
         let fresh_for = seconds(entry.fresh_for_s);
-        let bytes = ByteSize(entry.bytes as u64).approximate();
+        let bytes = format_size(entry.bytes as u64);
         vec![entry.url.clone(), bytes, age, fresh_for, entry.hits.to_string(), entry.host.clone()]
     });
     let mut text = align(&std::iter::once(heads).chain(rows).collect::<Vec<_>>());

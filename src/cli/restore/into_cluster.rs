@@ -2,7 +2,6 @@
 
 use super::{RestoreArgs, lowered_text, notes, print_json};
 use crate::cli::backup::failure::backup_failure;
-use crate::cli::backup::report::format_size;
 use crate::cli::backup::with_progress;
 use crate::cli::store_flags::note;
 use duramen::backup::{
@@ -14,7 +13,7 @@ use duramen_commands::{Failure, FailureClass};
 use duramen_metadata::access::AUDIT_TOPIC;
 use duramen_metadata::cluster::UNLIMITED;
 use duramen_model::escape::one_line;
-use duramen_model::{FIRST_TOPIC, Timestamp, TopicName};
+use duramen_model::{FIRST_TOPIC, Timestamp, TopicName, format_size};
 use duramen_services::groups;
 use duramen_store::Store;
 use serde_json::json;

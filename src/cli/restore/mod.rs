@@ -21,7 +21,7 @@ use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::support::{path, stdout};
 use duramen_commands::{ClusterAddress, Failure, FailureClass, block_on};
 use duramen_model::escape::one_line;
-use duramen_model::{Timestamp, TopicName, with_causes};
+use duramen_model::{Timestamp, TopicName, format_size, with_causes};
 use duramen_ops::data_dir::{STANDBY, is_initialised};
 use duramen_store::Store;
 use serde_json::json;
@@ -299,7 +299,7 @@ fn lowered_text(lowered_offsets: &[LoweredPosition]) -> String {
 fn outcome_text(restored: &Restored, directory: &Path) -> String {
     let Restored { cluster_id, bytes, partitions, omitted_topics, .. } = restored;
     let directory = directory.display();
-    let size = indicatif::HumanBytes(*bytes);
+    let size = format_size(*bytes);
     let mut text = format!(
         "{directory} holds the first node of the new cluster {cluster_id}: {} partitions, {size}\n",
         partitions.len()

@@ -1,9 +1,8 @@
 //! Warns about topics that exceed their size limit, from which retention will delete records soon after the restore.
 
-use crate::cli::backup::report::format_size;
 use crate::cli::store_flags::note;
 use duramen::backup::{Manifest, Partition};
-use duramen_model::TopicName;
+use duramen_model::{TopicName, format_size};
 
 /// Prints a note for each topic that has a partition larger than its `retention_bytes`. Each pair in `topics` is a
 /// topic's name in the backup and its name after the restore.

@@ -2,7 +2,7 @@
 
 use super::{RestoreArgs, note_other_clusters, print_json, restore_failure, run_blocking};
 use crate::cli::backup::failure::{backup_failure, failure_with_context};
-use crate::cli::backup::report::{age_ms, format_lag, format_size};
+use crate::cli::backup::report::{age_ms, format_lag};
 use crate::cli::backup::with_progress;
 use crate::cli::store_flags::note;
 use duramen::backup::restore::Standby;
@@ -12,7 +12,7 @@ use duramen::backup::{
 use duramen_commands::support::stdout;
 use duramen_commands::{Failure, FailureClass};
 use duramen_guards::Backoff;
-use duramen_model::Timestamp;
+use duramen_model::{Timestamp, format_size};
 use duramen_ops::signals::wait_for_stop_signal;
 use duramen_store::Store;
 use serde_json::json;

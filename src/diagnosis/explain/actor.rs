@@ -2,9 +2,10 @@
 
 use super::cluster::joining;
 use super::partition::{disk, partition};
-use super::wording::{blank_explanation, format_duration, format_waiting_count};
+use super::wording::{blank_explanation, format_waiting_count};
 use super::{Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason};
 use crate::partition::rollback::ROLLED_BACK_REASON;
+use duramen_model::format_duration;
 use duramen_supervision::{ExitReason, Kind, State, TreeStatus};
 use std::time::Duration;
 

@@ -2,9 +2,9 @@
 //! backups.
 
 use super::partition::FULL_DISK_ADVICE;
-use super::wording::{blank_explanation, format_duration, format_size};
+use super::wording::blank_explanation;
 use super::{CERTIFICATE_WARNING_PERIOD, Explanation, NodeDiagnosticSnapshot, Reason};
-use duramen_model::Timestamp;
+use duramen_model::{Timestamp, format_duration, format_size};
 use duramen_observe::alerts::kinds::{
     BACKUPS_STOPPED, CERTIFICATE_DUE, CERTIFICATE_EXPIRING, CERTIFICATE_REJECTED, DISK_FILLING,
     DISK_FULL, Kind, PROVIDER_KEYS_STALE, WRONG_CLOCK,

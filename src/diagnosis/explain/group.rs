@@ -1,11 +1,10 @@
 //! Explains the problems of a Raft group's replicas, such as one that does not keep up.
 
-use super::wording::{
-    blank_explanation, format_duration, format_size, format_waiting_count, plural,
-};
+use super::wording::{blank_explanation, format_waiting_count, plural};
 use super::{Explanation, GroupFacts, NodeDiagnosticSnapshot, PartitionFacts, Reason, SLOW_FLUSH};
 use crate::partition::published::GrowingBacklog;
 use duramen_api::partition::{ReplicaProgress, ReplicaRole};
+use duramen_model::{format_duration, format_size};
 use duramen_observe::Wait;
 
 /// Reports a slow follower, if requests that are already on the leader's disk are waiting to be replicated.

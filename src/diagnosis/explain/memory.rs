@@ -1,7 +1,8 @@
 //! Explains what holds the node's memory.
 
-use super::wording::{blank_explanation, format_size, plural};
+use super::wording::{blank_explanation, plural};
 use super::{Explanation, NodeDiagnosticSnapshot, Reason};
+use duramen_model::format_size;
 use duramen_model::memory::{MemoryBudget, RESERVE_FROM_PERCENT};
 use std::cmp::Reverse;
 

@@ -3,13 +3,14 @@
 use super::actor::{explain_state, long_handler};
 use super::group::{slow_replica, spare_replicas};
 use super::rules::LISTED_PER_KIND_MAX;
-use super::wording::{blank_explanation, format_duration, format_waiting_count, plural};
+use super::wording::{blank_explanation, format_waiting_count, plural};
 use super::{
     CLIENT_STUCK, Explanation, NodeDiagnosticSnapshot, PartitionFacts, RaftGroupProblem, Reason,
     SLOW_FLUSH, group_problem,
 };
 use duramen_api::partition::{PartitionState, ReplicaRole};
 use duramen_api::readers::ReaderWait;
+use duramen_model::format_duration;
 use duramen_observe::Wait;
 use duramen_supervision::{Load, TreeStatus};
 use std::time::Duration;

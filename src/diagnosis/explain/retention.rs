@@ -1,7 +1,8 @@
 //! Explains why a partition keeps older or more records than its retention settings allow.
 
-use super::wording::{blank_explanation, format_size};
+use super::wording::blank_explanation;
 use super::{Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason};
+use duramen_model::format_size;
 
 /// Reports a record with a future timestamp, which can keep its segment and all later ones from expiring.
 pub(super) fn explain_future_timestamp(partition_facts: &PartitionFacts) -> Option<Explanation> {

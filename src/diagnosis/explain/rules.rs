@@ -5,11 +5,12 @@ use super::actor::{actor, explain_state, visit_tree};
 use super::cluster::{cluster_problems, explain_remote_partition, probation, removed};
 use super::partition::{longest_job, partition, partition_at};
 use super::shards::{unresponsive_shards, with_shard};
-use super::wording::{blank_explanation, format_duration, plural};
+use super::wording::{blank_explanation, plural};
 use super::{
     Explanation, NodeDiagnosticSnapshot, Reason, Subject, damage, early_warnings, journal, memory,
 };
 use crate::actors::log::{SlowFlush, Work};
+use duramen_model::format_duration;
 use duramen_observe::ClientInvalidRequestStats;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! Explains shard threads that do not respond.
 
-use super::wording::{blank_explanation, format_duration, plural};
+use super::wording::{blank_explanation, plural};
 use super::{Explanation, NodeDiagnosticSnapshot, Reason};
+use duramen_model::format_duration;
 use std::time::Duration;
 
 /// The time after which an unresponsive shard thread is reported. Until then, the thread may just be busy.

@@ -1,8 +1,9 @@
 //! Explains which transaction is blocking a partition's readers.
 
 use super::rules::LISTED_PER_KIND_MAX;
-use super::wording::{blank_explanation, format_duration, plural};
+use super::wording::{blank_explanation, plural};
 use super::{Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason, StuckTransactionMarker};
+use duramen_model::format_duration;
 use std::time::Duration;
 
 /// The age at which an open transaction counts as a problem. This is the default transaction timeout of Kafka's

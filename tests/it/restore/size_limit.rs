@@ -7,7 +7,7 @@ use duramen_api::partition::PartitionApi;
 use duramen_observe::Outcome;
 
 const RECORDS: usize = 200;
-const NOTE: &str = "is over its retention_bytes (100.00 KiB)";
+const NOTE: &str = "is over its retention_bytes (100.0 KiB)";
 
 fn produce(node: &TestNode, topic: &str, count: usize) {
     let lines = format!("{}\n", "x".repeat(1000)).repeat(count);

@@ -7,9 +7,8 @@ use crate::support::stdout;
 use crate::support::table::align;
 use crate::{DataDirectoryArgs, Failure, FailureClass};
 use clap::{Args, Subcommand};
-use duramen_model::escape;
+use duramen_model::{escape, format_size};
 use duramen_ops::crash::{self, CrashFileError, CrashReportSummary, LATEST};
-use duramen_ops::settings::ByteSize;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -138,7 +137,7 @@ fn list_table(listed: &[CrashReportSummary], directory: &Path) -> String {
         }
         rows.push(vec![
             summary.name.trim_end_matches(".json").to_owned(),
-            ByteSize(summary.bytes).approximate(),
+            format_size(summary.bytes),
             summary.generation.to_string(),
             summary.kind.clone(),
             reason,

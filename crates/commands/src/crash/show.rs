@@ -1,7 +1,7 @@
 //! Formats a crash report as human-readable text: the reason, the last messages, and duramen's own frames of the
 //! backtrace.
 
-use crate::support::table::align;
+use crate::support::table::{align, time};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -186,16 +186,16 @@ fn rows(messages: &[RecordedActorMessage]) -> String {
         let outcome = response
             .map_or(message.outcome.clone(), |response| format!("{}, {response}", message.outcome));
         // Show only the time of day, because the report's header already shows the date.
-        let time = message.sent_at.split_once('T').map_or(&*message.sent_at, |(_, time)| time);
+        let sent = message.sent_at.split_once('T').map_or(&*message.sent_at, |(_, time)| time);
         vec![
-            time.to_owned(),
+            sent.to_owned(),
             message.id.to_string(),
             or_none(message.cause),
             or_none(message.request),
             message.message.clone(),
             if message.sender.is_empty() { "-".into() } else { message.sender.clone() },
-            format_duration(message.waited_ns),
-            format_duration(message.handled_ns),
+            time(message.waited_ns),
+            time(message.handled_ns),
             outcome,
             message.items.to_string(),
             message.bytes.to_string(),
@@ -208,15 +208,6 @@ fn rows(messages: &[RecordedActorMessage]) -> String {
 fn indented(rows: &[Vec<String>]) -> String {
     let shifted = |row: &Vec<String>| [&[String::new()], row.as_slice()].concat();
     align(&rows.iter().map(shifted).collect::<Vec<_>>())
-}
-
-/// Formats a duration in a readable unit.
-fn format_duration(ns: u64) -> String {
-    match ns {
-        0..10_000_000 => format!("{}us", ns / 1000),
-        10_000_000..10_000_000_000 => format!("{}ms", ns / 1_000_000),
-        _ => format!("{}s", ns / 1_000_000_000),
-    }
 }
 
 /// Formats the backtrace with only the frames in duramen's own code. If there are no such frames, all frames are shown.
@@ -294,7 +285,7 @@ mod tests {
             "waits    node/x for sync, since 2026-11-21T10:00:00.000Z",
             "4 crashes before it",
             "messages of node/x: the last 2 of 3",
-            "10:00:00.001Z  42  -      3        Append   -     12us    70ms     panicked",
+            "10:00:00.001Z  42  -      3        Append   -     12 µs   70 ms    panicked",
             "1 more actors are not in the report",
             "backtrace: duramen's frames, 4 others",
             "./src/x.rs:1:2  <duramen::actors::X as Handler>::handle",

@@ -11,7 +11,7 @@ use crate::{Failure, FailureClass};
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1::{CheckReplicasRequest, ReplicaCheck, ReplicaChecks};
 use duramen_client::{Admin, ClientError, ClusterClient};
-use duramen_ops::settings::ByteSize;
+use duramen_model::format_size;
 use tonic::Code;
 
 /// The maximum number of replicas that the output lists in full. If there are more, replicas without known damage are
@@ -126,11 +126,8 @@ fn as_text(all: &ReplicaChecks, names: &NodeNamesById) -> String {
             _ => "no damage known",
         };
         if all.replicas.len() <= ROWS_MAX || matches!(files, "damaged" | "unknown") {
-            let size = if replica.error.is_empty() {
-                ByteSize(replica.size_bytes).approximate()
-            } else {
-                dash()
-            };
+            let size =
+                if replica.error.is_empty() { format_size(replica.size_bytes) } else { dash() };
             rows.push(vec![replica.name.clone(), names.short(replica.node), size, files.into()]);
         }
         for damage in &replica.damage {

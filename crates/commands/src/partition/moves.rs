@@ -8,7 +8,7 @@ use clap::Args;
 use duramen_client::wire::pb::duramen::v1::{
     ListMovesRequest, MovePartitionRequest, PartitionMove, PartitionRequest,
 };
-use duramen_ops::settings::ByteSize;
+use duramen_model::format_size;
 use serde_json::{Value, json};
 
 #[derive(Debug, Args)]
@@ -109,7 +109,6 @@ fn as_text(moves: &[PartitionMove]) -> String {
     let heads =
         ["PARTITION", "STATE", "NODES", "ADDING", "REMOVING", "COPIED", "REMAINING", "BLOCKED"];
     let names = |nodes: &[String]| if nodes.is_empty() { dash() } else { nodes.join(",") };
-    let size = |bytes| ByteSize(bytes).approximate();
     let mut rows = vec![heads.map(String::from).to_vec()];
     for moved in moves {
         let is_copying = !moved.adding.is_empty();
@@ -121,7 +120,7 @@ fn as_text(moves: &[PartitionMove]) -> String {
             names(&moved.adding),
             names(&moved.removing),
             total_bytes.map_or_else(dash, |total| {
-                format!("{} of {}", size(moved.copied_bytes), size(total))
+                format!("{} of {}", format_size(moved.copied_bytes), format_size(total))
             }),
             time_ms(moved.remaining_ms.filter(|_| is_copying)),
             moved.blocked.clone(),

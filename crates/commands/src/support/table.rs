@@ -1,7 +1,9 @@
 //! Formats human-readable tables and durations.
 
 use duramen_model::escape::one_line;
+use duramen_model::format_duration;
 use std::fmt::Write;
+use std::time::Duration;
 
 /// Formats rows as a table with aligned columns. Control characters are escaped, and a row's last cell is not padded.
 pub fn align(rows: &[Vec<String>]) -> String {
@@ -24,20 +26,9 @@ pub fn align(rows: &[Vec<String>]) -> String {
     text
 }
 
-/// Formats a duration in a suitable unit: `850 ns`, `12 µs`, `1.24 ms`, `3.1 s`, `2m 10s`, `3h 05m`, `2d 04h`.
+/// Formats a number of nanoseconds as a duration.
 pub fn time(ns: u64) -> String {
-    let seconds = ns / 1_000_000_000;
-    match ns {
-        0..1_000 => format!("{ns} ns"),
-        1_000..1_000_000 => format!("{} µs", ns / 1_000),
-        1_000_000..1_000_000_000 => format!("{:.2} ms", ns as f64 / 1e6),
-        1_000_000_000..60_000_000_000 => format!("{:.1} s", ns as f64 / 1e9),
-        _ => match seconds {
-            0..3_600 => format!("{}m {:02}s", seconds / 60, seconds % 60),
-            3_600..86_400 => format!("{}h {:02}m", seconds / 3_600, seconds % 3_600 / 60),
-            _ => format!("{}d {:02}h", seconds / 86_400, seconds % 86_400 / 3_600),
-        },
-    }
+    format_duration(Duration::from_nanos(ns))
 }
 
 /// Like `time`, but takes milliseconds and returns a dash for `None`.
@@ -55,18 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_have_the_unit_that_suits_them() {
-        for (ns, shown) in [
-            (0, "0 ns"),
-            (12_345, "12 µs"),
-            (1_240_000, "1.24 ms"),
-            (3_100_000_000, "3.1 s"),
-            (130_000_000_000, "2m 10s"),
-            (11_100_000_000_000, "3h 05m"),
-            (187_200_000_000_000, "2d 04h"),
-        ] {
-            assert_eq!(time(ns), shown);
-        }
+    fn a_missing_time_is_a_dash() {
         assert_eq!((time_ms(None), time_ms(Some(5))), ("-".into(), "5.00 ms".into()));
     }
 

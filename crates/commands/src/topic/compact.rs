@@ -10,8 +10,7 @@ use duramen_client::ClientError;
 use duramen_client::wire::pb::duramen::v1::{
     CompactTopicRequest, Compaction, DescribeCompactionRequest, ReplicaCompaction, TopicCompaction,
 };
-use duramen_model::Timestamp;
-use duramen_ops::settings::ByteSize;
+use duramen_model::{Timestamp, format_size};
 use std::collections::BTreeSet;
 use tonic::Code;
 
@@ -148,12 +147,11 @@ fn row(replica: &ReplicaCompaction, names: &NodeNamesById) -> Vec<String> {
         row.extend(["unknown".into(), dash(), dash(), dash(), dash(), dash()]);
         return row;
     };
-    let size = |bytes| ByteSize(bytes).approximate();
     row.extend([
         compaction.state.clone(),
-        size(compaction.cold_bytes),
-        size(compaction.dirty_bytes + compaction.open_bytes),
-        size(compaction.reclaimed_bytes),
+        format_size(compaction.cold_bytes),
+        format_size(compaction.dirty_bytes + compaction.open_bytes),
+        format_size(compaction.reclaimed_bytes),
         compaction.reclaimed_records.to_string(),
         if compaction.last_pass_ms == 0 {
             dash()

@@ -3,8 +3,7 @@
 use super::ProduceArgs;
 use super::tracker::ProduceTotals;
 use duramen_commands::Failure;
-use duramen_model::Offset;
-use duramen_ops::settings::ByteSize;
+use duramen_model::{Offset, format_size};
 use serde_json::json;
 use std::time::Duration;
 
@@ -28,9 +27,9 @@ pub fn as_sentence(totals: ProduceTotals, elapsed: Duration) -> String {
         "acknowledged {} {records} ({}) {place}, durability {durability}, \
          {:.0} records/s, {}/s",
         totals.records,
-        ByteSize(totals.input_bytes).approximate(),
+        format_size(totals.input_bytes),
         per_second(totals.records, elapsed),
-        ByteSize(per_second(totals.input_bytes, elapsed) as u64).approximate(),
+        format_size(per_second(totals.input_bytes, elapsed) as u64),
     )
 }
 

@@ -9,6 +9,7 @@ use super::files::{TlsError, normalize_pem};
 use super::identity::{CLIENT, PEER};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use data_encoding::HEXLOWER;
 use duramen_model::Timestamp;
 use rcgen::string::Ia5String;
 use rcgen::{
@@ -154,7 +155,7 @@ impl Authority {
         let key = KeyPair::generate()?;
         let mut params = validity(now, days);
         let digest = ring::digest::digest(&ring::digest::SHA256, key.public_key_raw());
-        let own: String = digest.as_ref()[..4].iter().map(|byte| format!("{byte:02x}")).collect();
+        let own = HEXLOWER.encode(&digest.as_ref()[..4]);
         let name: String = name.chars().take(COMMON_NAME_MAX - own.len() - 1).collect();
         params.distinguished_name.push(DnType::CommonName, format!("{name} {own}"));
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

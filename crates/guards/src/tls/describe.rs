@@ -4,6 +4,7 @@ use super::credentials::parse_pem_sections;
 use super::files::{TlsError, read};
 use super::identity::Identity;
 use super::reason::VERSION_1;
+use data_encoding::HEXLOWER;
 use duramen_model::Timestamp;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 use std::collections::BTreeMap;
@@ -126,10 +127,10 @@ pub fn describe(certificate: &CertificateDer<'_>) -> Result<Described, String> {
         usages,
         not_before: Timestamp(read.validity().not_before.timestamp() * 1000),
         not_after: Timestamp(read.validity().not_after.timestamp() * 1000),
-        serial: hex(read.raw_serial()),
+        serial: HEXLOWER.encode(read.raw_serial()),
         serial_bytes: read.raw_serial().to_vec(),
         key: key(&read),
-        fingerprint: hex(digest.as_ref()),
+        fingerprint: HEXLOWER.encode(digest.as_ref()),
     })
 }
 
@@ -140,7 +141,7 @@ fn name(name: &GeneralName<'_>) -> String {
         GeneralName::IPAddress(bytes) => {
             let v4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
             let v6 = <[u8; 16]>::try_from(*bytes).map(IpAddr::from);
-            v4.or(v6).map_or_else(|_| hex(bytes), |address| address.to_string())
+            v4.or(v6).map_or_else(|_| HEXLOWER.encode(bytes), |address| address.to_string())
         }
         other => other.to_string(),
     }
@@ -223,8 +224,4 @@ pub fn revoked_in(list: &[u8]) -> Result<RevokedList, String> {
             .map(|revoked| (revoked.raw_serial().to_vec(), at(revoked.revocation_date)))
             .collect(),
     })
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

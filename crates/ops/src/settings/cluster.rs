@@ -3,6 +3,7 @@
 use super::value::{TomlKind, Value};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use data_encoding::HEXLOWER_PERMISSIVE;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
@@ -136,17 +137,14 @@ impl Value for Option<GossipKey> {
         if text == "none" {
             return Some(None);
         }
-        let bytes = if text.len() == 64 { from_hex(text)? } else { BASE64.decode(text).ok()? };
+        let bytes = match text.len() {
+            64 => HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok()?,
+            _ => BASE64.decode(text).ok()?,
+        };
         Some(Some(GossipKey(bytes.try_into().ok()?)))
     }
 
     fn show(&self) -> String {
         self.as_ref().map_or_else(|| "none".into(), |key| BASE64.encode(key.0))
     }
-}
-
-fn from_hex(text: &str) -> Option<Vec<u8>> {
-    let digits: Vec<u8> =
-        text.chars().map(|c| c.to_digit(16).map(|d| d as u8)).collect::<Option<_>>()?;
-    Some(digits.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect())
 }

@@ -109,16 +109,6 @@ impl ByteSize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
     }
 
-    /// Formats the size in a rounded, human-readable form, such as `3.0 MiB`, `1.2 GiB` or `17 B`. It is not meant to
-    /// be parsed.
-    pub fn approximate(self) -> String {
-        let binary = [("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)];
-        match binary.into_iter().find(|(_, power)| self.0 >> power > 0) {
-            Some((name, power)) => format!("{:.1} {name}", self.0 as f64 / (1_u64 << power) as f64),
-            None => format!("{} B", self.0),
-        }
-    }
-
     /// Whether the size is zero.
     pub const fn is_empty(self) -> bool {
         self.0 == 0
