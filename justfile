@@ -34,9 +34,10 @@ generate-protos:
 release:
     deploy/release
 
-# The speed claims, with their floors, interleaved.
+# The benchmarks of whole nodes (docs/dev/benchmarks.md); --help lists them.
 bench *ARGS:
-    cargo run --release -- bench --baseline {{ARGS}}
+    cargo build --release
+    cargo run --release -p duramen-benches --example bench -- {{ARGS}}
 
 # The micro-benchmarks of the cores.
 bench-cores:

@@ -372,9 +372,9 @@ const EXAMPLES: &[(&str, &str)] = &[
     (
         "bench",
         "\
-  duramen bench --baseline                              a new node, compared with the bare disk
+  duramen bench                                         throughput and latency of a new node
   duramen bench steady --partitions 12,100              end-to-end latency at 10,000 records/s
-  duramen bench fixed --size 16                         fixed-length versus ordinary records
+  duramen bench recovery                                the time to the first read after kill -9
   duramen bench --rpc-addr 127.0.0.1:8400               a running node",
     ),
     (

@@ -20,6 +20,13 @@ find_program() {
   duramen=${CHECK_PROGRAM:-$root/target/release/duramen}
 }
 
+# Builds the benchmarks of benches/node, and sets $bench to their program.
+# shellcheck disable=SC2034
+build_bench() {
+  cargo build --release --locked -p duramen-benches --example bench
+  bench=$root/target/release/examples/bench
+}
+
 # Like find_program, but by default makes a release, and takes its static program.
 find_static_program() {
   [ -n "${CHECK_PROGRAM:-}" ] || deploy/release

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// The loads of crates/data-commands/src/bench/queue.rs.
+// The loads of benches/node/queue.rs.
 const (
 	queues       = 50
 	batch        = 100

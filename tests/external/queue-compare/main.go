@@ -1,4 +1,4 @@
-// Runs `duramen bench queue`, and the same two loads on other queues. Each system runs alone, on an empty directory
+// Runs `just bench queue`, and the same two loads on other queues. Each system runs alone, on an empty directory
 // below the current one. Prints medians, and fails unless duramen leads in batches and reaches its own targets.
 package main
 
@@ -26,6 +26,7 @@ type result struct {
 
 func main() {
 	binary := flag.String("duramen", "duramen", "the program to measure")
+	driver := flag.String("bench", "bench", "the program of benches/node, which makes the load for duramen")
 	rounds := flag.Int("rounds", 3, "runs of each system, interleaved")
 	flag.Parse()
 	log.SetFlags(0)
@@ -35,7 +36,7 @@ func main() {
 		name    string
 		measure func(*site) (result, error)
 	}{
-		{"duramen", func(s *site) (result, error) { return duramen(s, *binary) }},
+		{"duramen", func(s *site) (result, error) { return duramen(s, *driver, *binary) }},
 		{"RabbitMQ", rabbitMQ},
 		{"NATS", jetStream},
 		{"Redis", redisStreams},
@@ -63,8 +64,8 @@ func main() {
 	}
 }
 
-func duramen(s *site, binary string) (measured result, err error) {
-	bench := s.command(binary, "bench", "queue", "--json", "--waiting=0",
+func duramen(s *site, driver, binary string) (measured result, err error) {
+	bench := s.command(driver, "queue", "--program", binary, "--json", "--waiting=0",
 		fmt.Sprint("--queues=", queues), fmt.Sprint("--batch=", batch), fmt.Sprint("--messages=", messages),
 		fmt.Sprint("--connections=", connections), fmt.Sprint("--seconds=", singleFor.Seconds()),
 		fmt.Sprint("--size=", len(payload)))

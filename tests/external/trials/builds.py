@@ -1,7 +1,7 @@
-"""`duramen bench` on two builds in turns: medians of each figure, and the ratio of the new one to the old one.
+"""`just bench` on two builds in turns: medians of each figure, and the ratio of the new one to the old one.
 
-usage: python3 tests/external/trials/builds.py OLD NEW ROUNDS [ARGUMENTS OF duramen bench]
-NEW makes the load for both, so OLD need not know the arguments.
+usage: python3 tests/external/trials/builds.py OLD NEW ROUNDS [ARGUMENTS OF just bench]
+Run it in the source directory, which makes the load for both builds.
 """
 
 import json
@@ -10,6 +10,7 @@ import subprocess
 import sys
 from collections import defaultdict
 
+BENCH = ("cargo", "run", "--quiet", "--release", "--locked", "-p", "duramen-benches", "--example", "bench", "--")
 FIGURES = (
     "records_per_second",
     "server_cpu_seconds_per_million",
@@ -27,7 +28,7 @@ def main(old: str, new: str, rounds: str, *arguments: str) -> None:
     results: dict[str, dict[tuple[str, str], list[float]]] = defaultdict(lambda: defaultdict(list))
     for turn in range(int(rounds)):
         for build in (old, new) if turn % 2 else (new, old):
-            for row in json.loads(subprocess.check_output([new, "bench", "--json", "--program", build, *arguments])):
+            for row in json.loads(subprocess.check_output([*BENCH, "--json", "--program", build, *arguments])):
                 for figure in row.keys() & FIGURES:
                     results[row["case"]][build, figure].append(row[figure]["median"])
     for case, values in results.items():

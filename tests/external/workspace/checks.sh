@@ -88,6 +88,11 @@ check_hostile() { # [ARGUMENT…]
   DURAMEN_HOSTILE_EXE=$duramen cargo test --locked --profile simulation --test hostile -- --seconds 60 "$@"
 }
 
+check_benches() {
+  [ -n "${CHECK_PROGRAM:-}" ] || cargo build --locked
+  cargo test --locked -p duramen-benches --example bench -- --test-threads 1
+}
+
 check_bucket() {
   cargo test --locked -p duramen-store --no-run
   tests/external/store/seaweed.py cargo test --locked -p duramen-store -- --ignored

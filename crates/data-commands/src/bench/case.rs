@@ -1,6 +1,5 @@
 //! The benchmark's cases. Each combines a kind of load with a record size, and becomes one row of the report.
 
-use super::connects;
 use super::steady::{SteadyLoadOptions, TIMESTAMP_BYTES};
 use duramen_model::FIRST_TOPIC;
 
@@ -20,9 +19,6 @@ pub enum BenchWorkload {
     /// One producer sending batches of 1, 10, 100 and 1000 records of 100 bytes, to measure the leader's cost per
     /// record. Runs only when selected explicitly
     LeaderCost,
-    /// Clients that connect, send one request and disconnect, and their effect on another client. Runs only when
-    /// selected explicitly
-    Connect,
     /// Records sent at a fixed --rate, with latency measured from the scheduled send time to arrival at a consumer.
     /// Runs only when selected explicitly
     Steady,
@@ -31,7 +27,7 @@ pub enum BenchWorkload {
 impl BenchWorkload {
     /// Whether the load can be spread over several partitions.
     pub fn supports_partitions(self) -> bool {
-        !matches!(self, Self::CatchUp | Self::Tail | Self::Connect)
+        !matches!(self, Self::CatchUp | Self::Tail)
     }
 }
 
@@ -46,11 +42,6 @@ pub enum BenchTrafficPattern {
     CatchUp { message_bytes: usize },
     /// A producer and a tailing consumer, one record at a time.
     Tail,
-    /// Clients that connect, send one request and disconnect, `at_once` at a time.
-    Reconnects { at_once: usize },
-    /// One producer that waits for each acknowledgement, while bursts of other clients connect, start a handshake and
-    /// disconnect.
-    DuringConnectBursts,
     /// Producers that send at a fixed rate, and a consumer.
     Steady(SteadyLoadOptions),
 }
@@ -82,18 +73,6 @@ impl BenchCase {
         Self { name, partitions, ..*self }
     }
 
-    /// Returns the minimum acceptable throughput with TLS or access control, as a fraction of an unsecured node's
-    /// throughput. Returns `None` if this case has no such target.
-    pub fn min_secured_throughput_ratio(&self) -> Option<f64> {
-        match self.load {
-            BenchTrafficPattern::Pipelined { .. } | BenchTrafficPattern::CatchUp { .. } => {
-                Some(0.7)
-            }
-            BenchTrafficPattern::LockStep { connections, .. } if connections > 1 => Some(0.9),
-            _ => None,
-        }
-    }
-
     /// Returns the cases that the arguments select.
     pub fn of(
         modes: &[BenchWorkload],
@@ -113,9 +92,8 @@ impl BenchCase {
         let sizes = size.map_or_else(|| vec![100, 1024], |size| vec![size as usize]);
         let mut cases = Vec::new();
         for mode in modes {
-            // These modes use a single record size, because they vary the batch size or the connection pattern instead.
-            let one_size = matches!(mode, BenchWorkload::LeaderCost | BenchWorkload::Connect);
-            let sizes = if one_size { &[100][..] } else { &sizes };
+            // This mode uses a single record size, because it varies the batch size instead.
+            let sizes = if *mode == BenchWorkload::LeaderCost { &[100][..] } else { &sizes };
             for bytes in sizes {
                 cases.extend(Self::of_mode(*mode, *bytes, unary, connections as usize, rate));
             }
@@ -166,16 +144,6 @@ impl BenchCase {
                     case(name, BenchTrafficPattern::Pipelined { batch_records, outstanding })
                 })
                 .into(),
-            BenchWorkload::Connect => {
-                let burst_size = connects::BURST_CONNECTIONS;
-                let every = connects::BURST_INTERVAL;
-                let beside = format!("p1-sync beside {burst_size} greetings each {every:?}");
-                let visits = BenchTrafficPattern::Reconnects { at_once: 8 };
-                vec![
-                    case("connect, 8 at a time".into(), visits),
-                    case(beside, BenchTrafficPattern::DuringConnectBursts),
-                ]
-            }
             BenchWorkload::Tail => {
                 vec![case(format!("tail {record_bytes} B"), BenchTrafficPattern::Tail)]
             }

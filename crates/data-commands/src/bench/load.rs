@@ -1,5 +1,4 @@
 //! The load generators: lock-step producers, a pipelined batch producer, a catch-up consumer and a tailing consumer.
-//! The same code runs against a node and against the echo server.
 
 use super::BenchError;
 use super::process::{LogGrpcClient, ServerAddressAndCredentials, connect};
@@ -31,8 +30,6 @@ pub struct LoadGeneratorStats {
     pub received_bytes: u64,
     /// The number of fetch responses received. Only read workloads set this.
     pub messages: u64,
-    /// The number of clients that connected and disconnected while the load ran.
-    pub connection_count: u64,
     /// The latencies in nanoseconds. Empty for loads that do not measure latency.
     pub latency: Histogram<u64>,
 }
@@ -45,20 +42,17 @@ pub fn histogram() -> Histogram<u64> {
 impl LoadGeneratorStats {
     pub fn empty() -> Self {
         let latency = histogram();
-        Self {
-            records: 0,
-            seconds: 0.0,
-            total_records: 0,
-            received_bytes: 0,
-            messages: 0,
-            connection_count: 0,
-            latency,
-        }
+        Self { records: 0, seconds: 0.0, total_records: 0, received_bytes: 0, messages: 0, latency }
     }
 
     /// Returns the records per second.
     pub fn rate(&self) -> f64 {
         self.records as f64 / self.seconds
+    }
+
+    /// Returns a quantile of the latencies in microseconds, or `None` if the load does not measure latency.
+    pub fn latency_us(&self, quantile: f64) -> Option<f64> {
+        (!self.latency.is_empty()).then(|| self.latency.value_at_quantile(quantile) as f64 / 1e3)
     }
 
     pub fn count(&mut self, records: u64, started_at: Duration, ended: Duration, warm: Duration) {

@@ -7,8 +7,8 @@ use duramen_client::{Bearer, with_large_windows};
 use duramen_guards::tls::ClientTls;
 use duramen_model::{Clock, SystemClock};
 use pb::log_client::LogClient;
+use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsString;
-use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::OnceLock;
@@ -27,21 +27,6 @@ const TICKS_PER_SECOND: f64 = 100.0;
 /// The executable that nodes are started from, if it is not the current one.
 pub static NODE_PROGRAM: OnceLock<PathBuf> = OnceLock::new();
 
-/// A node's name, its gossip address, and the address to join. Without an address to join, the node bootstraps a new
-/// cluster.
-#[derive(Debug)]
-pub struct BenchGossipConfig {
-    pub name: String,
-    pub addr: String,
-    pub join: Option<String>,
-}
-
-impl BenchGossipConfig {
-    fn alone() -> Self {
-        Self { name: "bench".into(), addr: "127.0.0.1:0".into(), join: None }
-    }
-}
-
 /// The gRPC client that the benchmark uses.
 pub type LogGrpcClient = LogClient<InterceptedService<Channel, Bearer>>;
 
@@ -55,12 +40,27 @@ pub struct ServerAddressAndCredentials {
     pub token: Bearer,
 }
 
-/// Additional command-line arguments for a node, and the credentials that a client needs for a node started with them.
-#[derive(Debug, Clone, Default)]
-pub struct NodeArgsAndClientCredentials {
+/// How a node is started, and the credentials that a client then needs.
+#[derive(Debug, Clone)]
+pub struct NodeOptions {
+    pub name: String,
+    pub gossip_addr: String,
+    /// Additional command-line arguments.
     pub arguments: Vec<OsString>,
     pub tls: Option<ClientTls>,
     pub token: Bearer,
+}
+
+impl Default for NodeOptions {
+    fn default() -> Self {
+        Self {
+            name: "bench".into(),
+            gossip_addr: "127.0.0.1:0".into(),
+            arguments: Vec::new(),
+            tls: None,
+            token: Bearer::default(),
+        }
+    }
 }
 
 /// A server under load. Dropping it kills the process, if the benchmark started it.
@@ -81,83 +81,30 @@ impl BenchServer {
 
     /// Starts a single node on an empty directory below `parent`.
     pub async fn start(parent: &Path, durability: &str) -> Result<Self, BenchError> {
-        Self::start_member(parent, durability, &BenchGossipConfig::alone()).await
-    }
-
-    /// Like `start`, but with additional arguments.
-    pub async fn start_extra(
-        parent: &Path,
-        durability: &str,
-        extra: NodeArgsAndClientCredentials,
-    ) -> Result<Self, BenchError> {
-        Self::start_with(empty_home(parent)?, durability, &BenchGossipConfig::alone(), extra).await
-    }
-
-    /// Starts a cluster member on an empty directory below `parent`.
-    pub async fn start_member(
-        parent: &Path,
-        durability: &str,
-        gossip: &BenchGossipConfig,
-    ) -> Result<Self, BenchError> {
-        Self::start_with(
-            empty_home(parent)?,
-            durability,
-            gossip,
-            NodeArgsAndClientCredentials::default(),
-        )
-        .await
+        Self::start_on(empty_home(parent)?, durability).await
     }
 
     /// Starts a node on a directory that may already hold data.
     pub async fn start_on(home: TempDir, durability: &str) -> Result<Self, BenchError> {
-        Self::start_with(
-            home,
-            durability,
-            &BenchGossipConfig::alone(),
-            NodeArgsAndClientCredentials::default(),
-        )
-        .await
+        Self::start_with(home, durability, NodeOptions::default()).await
     }
 
-    async fn start_with(
+    /// Like `start_on`, with other options than those of a single, unsecured node.
+    pub async fn start_with(
         home: TempDir,
         durability: &str,
-        gossip: &BenchGossipConfig,
-        extra: NodeArgsAndClientCredentials,
+        options: NodeOptions,
     ) -> Result<Self, BenchError> {
-        let NodeArgsAndClientCredentials { arguments, tls, token } = extra;
         let data_dir = home.path().join("data");
         let ports = data_dir.join("ports.json");
         remove_stale(&ports);
         let diagnostics = home.path().join("node.log");
-        let child = serve(&data_dir, durability, gossip, &arguments, &diagnostics)?;
+        let child = serve(&data_dir, durability, &options, &diagnostics)?;
+        let NodeOptions { tls, token, .. } = options;
         let pid = Some(child.id());
         let access = ServerAddressAndCredentials { addr: String::new(), tls, token };
         let mut target = Self { access, pid, child: Some(child), home: Some(home) };
         target.access.addr = target.await_ports(&ports, &diagnostics).await?;
-        Ok(target)
-    }
-
-    /// Starts the echo server, which the benchmark measures as a baseline for comparison with a node.
-    pub async fn start_echo() -> Result<Self, BenchError> {
-        let mut child = Command::new(own_program()?)
-            .args(["bench", "echo-server"])
-            .stdin(Stdio::null())
-            .stdout(Stdio::piped())
-            .spawn()
-            .map_err(BenchError::io("cannot start the echo server"))?;
-        let stdout = child.stdout.take().expect("stdout is piped");
-        let access = ServerAddressAndCredentials::default();
-        let pid = Some(child.id());
-        let mut target = Self { access, pid, child: Some(child), home: None };
-        let mut line = String::new();
-        let read = BufReader::new(stdout).read_line(&mut line);
-        read.map_err(BenchError::io("cannot read the echo server's address"))?;
-        target.access.addr = line.trim().to_owned();
-        if target.access.addr.is_empty() {
-            let why = "it exited without reporting its address".into();
-            return Err(BenchError::NotReady { what: "echo server", reason: why });
-        }
         Ok(target)
     }
 
@@ -240,41 +187,34 @@ impl BenchServer {
         self.home.as_ref().map_or(0, |home| blocks_below(&home.path().join("data")))
     }
 
-    /// Evicts the files in the node's data directory from the page cache.
-    pub fn evict_files(&self) -> Result<(), BenchError> {
-        let evicted = self.home.as_ref().map_or(Ok(()), |home| evict_below(home.path()));
-        evicted.map_err(BenchError::io("cannot remove the node's files from the page cache"))
+    /// Returns the directory that holds the node's files, if the benchmark started the node.
+    pub fn home(&self) -> Option<&Path> {
+        self.home.as_ref().map(TempDir::path)
     }
 
-    /// Kills the node with SIGKILL, and returns its data directory.
-    pub fn kill(mut self) -> TempDir {
-        self.end();
-        self.home.take().expect("only a node that was started here is killed")
+    /// Kills the node with SIGKILL, and returns its directory.
+    pub fn kill(self) -> Result<TempDir, BenchError> {
+        self.stop(Signal::KILL)
     }
 
-    /// Shuts the node down gracefully, and returns its data directory.
-    pub fn stop(mut self) -> Result<TempDir, BenchError> {
+    /// Sends the node a signal, waits until it has exited, and returns its directory.
+    pub fn stop(mut self, signal: Signal) -> Result<TempDir, BenchError> {
         let child = self.child.as_mut().expect("only a node that was started here is stopped");
-        let pid = rustix::process::Pid::from_child(child);
-        rustix::process::kill_process(pid, rustix::process::Signal::TERM)
+        kill_process(Pid::from_child(child), signal)
             .map_err(|error| BenchError::io("cannot stop the node")(error.into()))?;
         child.wait().map_err(BenchError::io("cannot wait for the node to exit"))?;
         self.child = None;
         Ok(self.home.take().expect("a node that was started here has a directory"))
     }
-
-    fn end(&mut self) {
-        if let Some(mut child) = self.child.take() {
-            // Killing and waiting fail only if the process has already exited.
-            let _ = child.kill();
-            let _ = child.wait();
-        }
-    }
 }
 
 impl Drop for BenchServer {
     fn drop(&mut self) {
-        self.end();
+        if let Some(child) = &mut self.child {
+            // Killing and waiting fail only if the process has already exited.
+            let _ = child.kill();
+            let _ = child.wait();
+        }
     }
 }
 
@@ -299,7 +239,8 @@ pub fn empty_home(parent: &Path) -> Result<TempDir, BenchError> {
     )))
 }
 
-fn own_program() -> Result<PathBuf, BenchError> {
+/// Returns the path of the running executable.
+pub fn own_program() -> Result<PathBuf, BenchError> {
     std::env::current_exe().map_err(BenchError::io("cannot find the path of this executable"))
 }
 
@@ -307,8 +248,7 @@ fn own_program() -> Result<PathBuf, BenchError> {
 fn serve(
     data_dir: &Path,
     durability: &str,
-    gossip: &BenchGossipConfig,
-    arguments: &[OsString],
+    options: &NodeOptions,
     diagnostics: &Path,
 ) -> Result<Child, BenchError> {
     let diagnostics = std::fs::File::create(diagnostics)
@@ -318,10 +258,9 @@ fn serve(
         .arg("--data-dir")
         .arg(data_dir)
         .args(["--rpc-addr", "127.0.0.1:0", "--http-addr", "127.0.0.1:0"])
-        .args(["--node-name", &gossip.name, "--gossip-addr", &gossip.addr])
-        .args(gossip.join.iter().flat_map(|seed| ["--join", seed]))
+        .args(["--node-name", &options.name, "--gossip-addr", &options.gossip_addr])
         .args(["--durability", durability])
-        .args(arguments)
+        .args(&options.arguments)
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(diagnostics)
@@ -343,25 +282,6 @@ fn read_text(path: &Path) -> Option<String> {
 fn read_rpc_addr(ports: &Path) -> Option<String> {
     let ports: serde_json::Value = serde_json::from_str(&read_text(ports)?).ok()?;
     Some(ports.get("rpc")?.as_str()?.to_owned())
-}
-
-#[allow(clippy::disallowed_methods, reason = "the files of another process, outside of any log")]
-fn evict_below(directory: &Path) -> std::io::Result<()> {
-    for entry in std::fs::read_dir(directory)?.flatten() {
-        let file_type = entry.file_type()?;
-        if file_type.is_dir() {
-            evict_below(&entry.path())?;
-        // The node may have removed the file meanwhile.
-        } else if file_type.is_file()
-            && let Ok(file) = std::fs::File::open(entry.path())
-        {
-            // Sync the file first, because the kernel does not evict dirty pages.
-            file.sync_data()?;
-            #[cfg(target_os = "linux")]
-            rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
-        }
-    }
-    Ok(())
 }
 
 fn blocks_below(directory: &Path) -> u64 {

@@ -36,7 +36,7 @@ pub async fn run(args: RecoveryArgs) -> Result<(), BenchError> {
     let written = load::pipe(&target.access, BATCH_RECORDS as usize, 1024, 8, until).await?;
     let mut times = Vec::new();
     for _ in 0..args.runs {
-        let home = target.kill();
+        let home = target.kill()?;
         let clock = SystemClock::new();
         let started_at = clock.monotonic();
         target = BenchServer::start_on(home, "fsync").await?;

@@ -201,6 +201,6 @@ fn random_work_loses_repeats_and_doubles_nothing() {
 
 #[test]
 fn a_shard_needs_little_memory_for_a_message_beside_its_key() {
-    // This size excludes the message's entries in hash tables and heaps. See also `duramen bench queue`.
+    // This size excludes the message's entries in hash tables and heaps. See also `just bench queue`.
     assert!(size_of::<InMemoryMessageState>() <= 40);
 }

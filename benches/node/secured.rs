@@ -1,13 +1,12 @@
 //! Benchmark nodes with security enabled. They use fresh certificates, a token, and an access policy of 1,000
 //! ACLs, in which the ACL that permits the benchmark is among the last to be checked.
 
-use super::BenchError;
-use super::process::{
-    BenchServer, NodeArgsAndClientCredentials, READY_TIMEOUT, ServerAddressAndCredentials, connect,
-    empty_home,
-};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Bearer, Client, ClientError, ClientOptions};
+use duramen_data_commands::bench::BenchError;
+use duramen_data_commands::bench::process::{
+    BenchServer, NodeOptions, READY_TIMEOUT, ServerAddressAndCredentials, connect, empty_home,
+};
 use duramen_guards::tls::{Authority, CertificateOwner, ClientTls, Host, TlsFiles};
 use duramen_metadata::access::{
     Effect, Membership, Policy, RequiredTokenClaims, Rule, SigningKeys, TokenSigningAlgorithm,
@@ -72,8 +71,8 @@ impl SecuredBenchNodes {
         let secrets = BenchCredentials::make(home.path())?;
         let mut nodes = Vec::new();
         for security_mode in BenchSecurityMode::ALL {
-            let extra = secrets.extra(home.path(), security_mode);
-            let node = BenchServer::start_extra(parent, durability, extra).await?;
+            let options = secrets.options(home.path(), security_mode);
+            let node = BenchServer::start_with(empty_home(parent)?, durability, options).await?;
             enforce_policy(&node.access).await?;
             nodes.push((security_mode, node));
         }
@@ -118,18 +117,18 @@ impl BenchCredentials {
         Ok(Self { tls, token })
     }
 
-    fn extra(&self, dir: &Path, security_mode: BenchSecurityMode) -> NodeArgsAndClientCredentials {
-        let mut extra = NodeArgsAndClientCredentials::default();
+    fn options(&self, dir: &Path, security_mode: BenchSecurityMode) -> NodeOptions {
+        let mut options = NodeOptions::default();
         if security_mode.has_tls() {
-            extra.arguments.extend([OsString::from("--tls-dir"), dir.into()]);
-            extra.tls = Some(self.tls.clone());
+            options.arguments.extend([OsString::from("--tls-dir"), dir.into()]);
+            options.tls = Some(self.tls.clone());
         }
         if security_mode != BenchSecurityMode::Tls {
             let keys = dir.join("keys.json");
-            extra.arguments.extend([OsString::from("--token-keys-file"), keys.into()]);
-            extra.token = self.token.clone();
+            options.arguments.extend([OsString::from("--token-keys-file"), keys.into()]);
+            options.token = self.token.clone();
         }
-        extra
+        options
     }
 }
 

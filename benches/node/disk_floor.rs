@@ -1,6 +1,6 @@
 //! The disk baseline: a loop that writes some bytes and syncs them, without a server, a log or another thread.
 
-use super::{BenchError, load};
+use duramen_data_commands::bench::{BenchError, load};
 use duramen_model::{Clock, SystemClock};
 use std::fs::File;
 use std::os::unix::fs::FileExt;

@@ -1,9 +1,9 @@
 //! Runs a cluster of node processes on this machine, all sharing one disk. The benchmark applies the same load to the
 //! cluster and to a single node, so that the two can be compared.
 
-use super::BenchError;
-use super::process::{BenchGossipConfig, BenchServer, READY_TIMEOUT};
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_data_commands::bench::BenchError;
+use duramen_data_commands::bench::process::{BenchServer, NodeOptions, READY_TIMEOUT, empty_home};
 use duramen_model::{Clock, SystemClock};
 use std::net::TcpListener;
 use std::path::Path;
@@ -22,14 +22,13 @@ impl BenchCluster {
         let seed = free_addr()?;
         let mut nodes = Vec::new();
         for number in 0..count {
-            let name = format!("n{}", number + 1);
-            let gossip = match number {
-                0 => BenchGossipConfig { name, addr: seed.clone(), join: None },
-                _ => {
-                    BenchGossipConfig { name, addr: "127.0.0.1:0".into(), join: Some(seed.clone()) }
-                }
-            };
-            nodes.push(BenchServer::start_member(parent, durability, &gossip).await?);
+            let mut options =
+                NodeOptions { name: format!("n{}", number + 1), ..NodeOptions::default() };
+            match number {
+                0 => options.gossip_addr.clone_from(&seed),
+                _ => options.arguments = vec!["--join".into(), seed.clone().into()],
+            }
+            nodes.push(BenchServer::start_with(empty_home(parent)?, durability, options).await?);
         }
         let cluster = Self { nodes };
         let clock = SystemClock::new();

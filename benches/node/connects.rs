@@ -1,11 +1,11 @@
 //! Measures the cost of a connection, with clients that connect, send one request and disconnect. Also measures how
 //! bursts of unfinished handshakes slow down a client that is already connected.
 
-use super::BenchError;
-use super::load::{self, LoadGeneratorStats, MeasurementWindow};
-use super::process::{ServerAddressAndCredentials, connect};
 use bytes::Bytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_data_commands::bench::BenchError;
+use duramen_data_commands::bench::load::{self, LoadGeneratorStats, MeasurementWindow};
+use duramen_data_commands::bench::process::{ServerAddressAndCredentials, connect};
 use duramen_model::{Clock, SystemClock};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -15,9 +15,51 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
 /// The number of connections in a burst, which is half of the concurrent handshakes that a port allows.
-pub const BURST_CONNECTIONS: u32 = 256;
+const BURST_CONNECTIONS: u32 = 256;
 /// The interval between two bursts of connections.
-pub const BURST_INTERVAL: Duration = Duration::from_millis(200);
+const BURST_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The number of clients that reconnect at the same time.
+const RECONNECTING_CLIENTS: usize = 8;
+pub const RECORD_BYTES: usize = 100;
+
+/// A load that opens connections.
+#[derive(Debug, Clone, Copy)]
+pub enum ConnectLoad {
+    /// Clients that connect, send one request and disconnect.
+    Reconnects,
+    /// One producer that waits for each acknowledgement, while bursts of other clients connect, start a handshake and
+    /// disconnect.
+    DuringBursts,
+}
+
+impl ConnectLoad {
+    pub const ALL: [Self; 2] = [Self::Reconnects, Self::DuringBursts];
+
+    pub fn name(self) -> String {
+        match self {
+            Self::Reconnects => format!("connect, {RECONNECTING_CLIENTS} at a time"),
+            Self::DuringBursts => {
+                format!("p1-sync beside {BURST_CONNECTIONS} greetings each {BURST_INTERVAL:?}")
+            }
+        }
+    }
+
+    /// Runs the load. Also returns the number of clients that connected beside the measured one.
+    pub async fn run(
+        self,
+        access: &ServerAddressAndCredentials,
+        window: MeasurementWindow,
+    ) -> Result<(LoadGeneratorStats, Option<u64>), BenchError> {
+        match self {
+            Self::Reconnects => Ok((measure_reconnects(access, window).await?, None)),
+            Self::DuringBursts => {
+                let (sample, visits) = measure_during_connect_bursts(access, window).await?;
+                Ok((sample, Some(visits)))
+            }
+        }
+    }
+}
 
 /// Connects, sends one request and disconnects.
 async fn connect_and_request(access: &ServerAddressAndCredentials) -> Result<(), BenchError> {
@@ -26,16 +68,15 @@ async fn connect_and_request(access: &ServerAddressAndCredentials) -> Result<(),
     Ok(())
 }
 
-/// Runs `at_once` concurrent clients, each of which reconnects in a loop.
-pub async fn measure_reconnects(
+/// Runs concurrent clients, each of which reconnects in a loop.
+async fn measure_reconnects(
     access: &ServerAddressAndCredentials,
-    at_once: usize,
     window: MeasurementWindow,
 ) -> Result<LoadGeneratorStats, BenchError> {
     let clock = SystemClock::new();
     let stop = window.warmup + window.measured;
     let mut visitors = JoinSet::new();
-    for _ in 0..at_once {
+    for _ in 0..RECONNECTING_CLIENTS {
         let access = access.clone();
         let clock = clock.clone();
         visitors.spawn(async move {
@@ -87,12 +128,11 @@ async fn replay_handshake(addr: &str, handshake: &[u8]) -> Result<(), BenchError
 }
 
 /// Measures a producer that keeps one record in flight while, on another thread, bursts of clients connect, start a
-/// handshake and disconnect.
-pub async fn measure_during_connect_bursts(
+/// handshake and disconnect. Also returns the number of those clients.
+async fn measure_during_connect_bursts(
     access: &ServerAddressAndCredentials,
-    record_bytes: usize,
     window: MeasurementWindow,
-) -> Result<LoadGeneratorStats, BenchError> {
+) -> Result<(LoadGeneratorStats, u64), BenchError> {
     let handshake = capture_handshake(access).await?;
     let producer = load::connect_producers(access, 1).await?;
     let is_over = Arc::new(AtomicBool::new(false));
@@ -106,12 +146,10 @@ pub async fn measure_during_connect_bursts(
             .spawn(move || run_connect_bursts(&addr, handshake.into(), &is_over, &came))
             .map_err(BenchError::io("cannot start the thread for connection bursts"))?
     };
-    let sample = load::lock_step(producer, false, record_bytes, window).await;
+    let sample = load::lock_step(producer, false, RECORD_BYTES, window).await;
     is_over.store(true, Ordering::Relaxed);
     bursts.join().expect("the burst thread does not panic")?;
-    let mut sample = sample?;
-    sample.connection_count = came.load(Ordering::Relaxed);
-    Ok(sample)
+    Ok((sample?, came.load(Ordering::Relaxed)))
 }
 
 fn run_connect_bursts(

@@ -1,19 +1,14 @@
-//! Runs one benchmark case against the node, and directly afterwards against the network and disk baselines, so that
-//! all are measured under similar conditions.
+//! Runs one benchmark case, and measures the resources that the nodes use meanwhile.
 
 use super::BenchError;
 use super::case::{BenchCase, BenchTrafficPattern};
-use super::connects;
-use super::disk_floor::{self, DiskFlushBaseline, FilePreallocationMode};
 use super::load::{self, LoadGeneratorStats, MeasurementWindow, ProducerStopCondition};
 use super::multi_partition::{self, ProduceRequestTemplate};
 use super::process::{BenchServer, LogGrpcClient};
 use super::route::BenchTopicLeaders;
-use super::secured::{BenchSecurityMode, SecuredBenchNodes};
 use super::steady;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use pb::fetch_request::Position;
-use std::path::PathBuf;
 use std::time::Duration;
 
 /// The interval at which the nodes' threads are counted while a benchmark runs.
@@ -24,7 +19,6 @@ const THREAD_COUNT_INTERVAL: Duration = Duration::from_millis(100);
 pub struct BenchSettings {
     pub window: MeasurementWindow,
     pub catch_up_bytes: u64,
-    pub disk_baseline_dir: PathBuf,
 }
 
 /// The resources that one process used during a benchmark run.
@@ -36,98 +30,28 @@ pub struct ProcessResourceUsage {
     /// The number of bytes stored per record, for workloads that produce records.
     pub bytes_per_record: Option<f64>,
     pub records_per_flush: Option<f64>,
-    bytes_per_flush: Option<f64>,
+    pub bytes_per_flush: Option<f64>,
     /// The number of disk syncs per record, counted for the whole disk, including other nodes and programs.
     pub disk_syncs_per_record: Option<f64>,
     /// The highest number of threads observed.
     pub threads: Option<u64>,
 }
 
-/// The result of one workload, and the resources that each node used. The first entry of `resource_usage` belongs to the node
-/// that received the requests.
+/// The result of one workload, and the resources that each node used. The first entry of `resource_usage` belongs to the
+/// node that received the requests.
 #[derive(Debug)]
-pub struct LoadStatsAndResourceUsage {
+pub struct Measurement {
     pub sample: LoadGeneratorStats,
     pub resource_usage: Vec<ProcessResourceUsage>,
 }
 
-/// The results of one run of one benchmark case.
-#[derive(Debug)]
-pub struct BenchRunResult {
-    pub node: LoadGeneratorStats,
-    pub resource_usage: ProcessResourceUsage,
-    pub cluster: Option<LoadStatsAndResourceUsage>,
-    /// The results of the same load on a node with each security configuration.
-    pub secured: Vec<(BenchSecurityMode, LoadStatsAndResourceUsage)>,
-    pub echo: Option<LoadGeneratorStats>,
-    pub disk: Vec<(FilePreallocationMode, DiskFlushBaseline)>,
-}
-
-/// Runs a case against the node, and against the baselines if there is an echo server.
-pub async fn run(
-    case: &BenchCase,
-    plan: &BenchSettings,
-    target: &BenchServer,
-    echo: Option<&BenchServer>,
-) -> Result<BenchRunResult, BenchError> {
-    let LoadStatsAndResourceUsage { sample: node, mut resource_usage } =
-        measure(case, plan, &[target]).await?;
-    let resource_usage = resource_usage.pop().expect("one node was loaded");
-    let mut run = BenchRunResult {
-        node,
-        resource_usage,
-        cluster: None,
-        secured: Vec::new(),
-        echo: None,
-        disk: Vec::new(),
-    };
-    if let Some(echo) = echo {
-        run.echo = measure_echo_baseline(case, plan, echo, &run.node).await?;
-        if let Some(bytes_per_flush) = run.resource_usage.bytes_per_flush {
-            let time = plan.window.measured / 2;
-            for place in FilePreallocationMode::ALL {
-                let bytes = (bytes_per_flush as usize).max(1);
-                let floor = disk_floor::measure(&plan.disk_baseline_dir, place, bytes, time)?;
-                run.disk.push((place, floor));
-            }
-        }
-    }
-    Ok(run)
-}
-
-/// Like `run`, but also runs the case against the secured nodes. Each measurement affects the disk's performance in the
-/// next one, so the order of the nodes rotates with the repetition number `turn` to avoid bias.
-pub async fn run_with_secured_nodes(
-    case: &BenchCase,
-    plan: &BenchSettings,
-    plain: &BenchServer,
-    echo: Option<&BenchServer>,
-    secured: &SecuredBenchNodes,
-    turn: usize,
-) -> Result<BenchRunResult, BenchError> {
-    let mut run_plain = None;
-    let mut behind = Vec::new();
-    let places = secured.nodes.len() + 1;
-    for step in 0..places {
-        match (turn + step) % places {
-            0 => run_plain = Some(run(case, plan, plain, echo).await?),
-            place => {
-                let (guard, node) = &secured.nodes[place - 1];
-                behind.push((*guard, measure(case, plan, &[node]).await?));
-            }
-        }
-    }
-    let run = run_plain.expect("the rotation includes the plain node");
-    Ok(BenchRunResult { secured: behind, ..run })
-}
-
 /// Runs the case's workload and measures the resource usage of all nodes. Requests go to the first node or, if the case
 /// has several partitions, to each partition's leader.
-pub async fn measure(
+pub async fn run_case(
     case: &BenchCase,
     plan: &BenchSettings,
     nodes: &[&BenchServer],
-) -> Result<LoadStatsAndResourceUsage, BenchError> {
+) -> Result<Measurement, BenchError> {
     let loaded = nodes[0];
     let stored = match case.load {
         BenchTrafficPattern::CatchUp { .. } => Some(fill(case, plan, loaded).await?),
@@ -135,17 +59,31 @@ pub async fn measure(
     };
     let route = BenchTopicLeaders::find(nodes, case).await?;
     let producers = connect_lock_step_producers(case, &route).await?;
-    let mut before = Vec::new();
-    for node in nodes {
-        before.push(NodeCpuAndWriteCounters::of(node, &route.topic).await?);
-    }
-    let mut threads = vec![None; nodes.len()];
-    let mut loading = Box::pin(async {
+    let load = async {
         match &stored {
             Some(stored) => load::read(&loaded.access, stored.request(case)).await,
             None => produce(case, plan, &route, producers).await,
         }
-    });
+    };
+    let measurement = run_load(nodes, &route.topic, load).await?;
+    if let Some(stored) = &stored {
+        stored.check(&measurement.sample)?;
+    }
+    Ok(measurement)
+}
+
+/// Runs a load on `topic`, and measures the resource usage of all nodes.
+pub async fn run_load(
+    nodes: &[&BenchServer],
+    topic: &str,
+    load: impl Future<Output = Result<LoadGeneratorStats, BenchError>>,
+) -> Result<Measurement, BenchError> {
+    let mut before = Vec::new();
+    for node in nodes {
+        before.push(NodeCpuAndWriteCounters::of(node, topic).await?);
+    }
+    let mut threads = vec![None; nodes.len()];
+    let mut loading = Box::pin(load);
     let sample = loop {
         let ended = tokio::time::timeout(THREAD_COUNT_INTERVAL, &mut loading).await;
         for (most, node) in threads.iter_mut().zip(nodes) {
@@ -157,16 +95,13 @@ pub async fn measure(
     };
     let mut resource_usage = Vec::new();
     for ((node, before), threads) in nodes.iter().zip(before).zip(threads) {
-        let after = NodeCpuAndWriteCounters::of(node, &route.topic).await?;
+        let after = NodeCpuAndWriteCounters::of(node, topic).await?;
         resource_usage.push(ProcessResourceUsage {
             threads,
             ..ProcessResourceUsage::between(&before, &after, &sample, node)
         });
     }
-    if let Some(stored) = &stored {
-        stored.check(&sample)?;
-    }
-    Ok(LoadStatsAndResourceUsage { sample, resource_usage })
+    Ok(Measurement { sample, resource_usage })
 }
 
 /// A snapshot of a node's cumulative counters, summed over all partitions of a topic.
@@ -222,7 +157,7 @@ impl ProcessResourceUsage {
 
 /// Opens the connections for producers that keep one record in flight to a single partition. The other loads open their
 /// own connections.
-async fn connect_lock_step_producers(
+pub async fn connect_lock_step_producers(
     case: &BenchCase,
     route: &BenchTopicLeaders,
 ) -> Result<Vec<LogGrpcClient>, BenchError> {
@@ -236,7 +171,7 @@ async fn connect_lock_step_producers(
 
 /// Runs the case's workload, which can be of any kind except catch-up reads. `producers` holds the open connections for
 /// a lock-step workload, in which each producer keeps one record in flight.
-async fn produce(
+pub async fn produce(
     case: &BenchCase,
     plan: &BenchSettings,
     route: &BenchTopicLeaders,
@@ -262,43 +197,7 @@ async fn produce(
             load::pipe(access, batch_records, bytes, outstanding, until).await
         }
         BenchTrafficPattern::Tail => load::tail(access, bytes, plan.window).await,
-        BenchTrafficPattern::Reconnects { at_once } => {
-            connects::measure_reconnects(access, at_once, plan.window).await
-        }
-        BenchTrafficPattern::DuringConnectBursts => {
-            connects::measure_during_connect_bursts(access, bytes, plan.window).await
-        }
         BenchTrafficPattern::CatchUp { .. } => unreachable!("the catch-up load does not produce"),
-    }
-}
-
-async fn measure_echo_baseline(
-    case: &BenchCase,
-    plan: &BenchSettings,
-    echo: &BenchServer,
-    node: &LoadGeneratorStats,
-) -> Result<Option<LoadGeneratorStats>, BenchError> {
-    match case.load {
-        BenchTrafficPattern::Tail | BenchTrafficPattern::Steady(_) => Ok(None),
-        BenchTrafficPattern::CatchUp { .. } => {
-            // Have the echo server send as many gRPC messages as the node did, with the same average size.
-            let message_bytes = node.received_bytes / node.messages.max(1);
-            let request = pb::FetchRequest {
-                position: Some(Position::BeforeEnd(node.messages)),
-                max_bytes: u32::try_from(message_bytes).unwrap_or(u32::MAX),
-                ..Default::default()
-            };
-            let mut sample = load::read(&echo.access, request).await?;
-            // The echo server sends bytes without records, so use the record count that the node returned for the same
-            // number of bytes.
-            sample.records = node.records;
-            Ok(Some(sample))
-        }
-        _ => {
-            let route = BenchTopicLeaders::to(&echo.access, case);
-            let producers = connect_lock_step_producers(case, &route).await?;
-            Ok(Some(Box::pin(produce(case, plan, &route, producers)).await?))
-        }
     }
 }
 

@@ -1,11 +1,11 @@
 //! Benchmarks tables, which are topics indexed by key: lookup latency, the index's memory and build time, and the rate
 //! of conditional writes.
 
-use super::process::BenchServer;
-use super::{BenchError, load};
 use bytes::Bytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{self as client, Client, ClientError, ClientOptions};
+use duramen_data_commands::bench::process::BenchServer;
+use duramen_data_commands::bench::{BenchError, load};
 use duramen_guards::chance_of_machine;
 use duramen_model::batch::BatchBuilder;
 use duramen_model::{Clock, Record, SystemClock, Timestamp};
@@ -25,7 +25,7 @@ const WRITERS: u32 = 64;
 const WRITE_TIME: Duration = Duration::from_secs(3);
 const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Arguments of `duramen bench keys`.
+/// Arguments of `just bench keys`.
 #[derive(Debug, clap::Args)]
 pub struct KeysArgs {
     /// Numbers of keys in the table; the output has one column per number

@@ -1,12 +1,13 @@
 //! Measures the cost of empty partitions: the time to create them, the time to start a node with them, and their memory
 //! and disk usage.
 
-use super::BenchError;
-use super::process::{BenchServer, LogGrpcClient};
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_client::{Client, ClientError, ClientOptions};
+use duramen_client::{Client, ClientOptions};
 use duramen_commands::support::path::path;
+use duramen_data_commands::bench::process::{BenchServer, LogGrpcClient};
+use duramen_data_commands::bench::{BenchError, seconds};
 use duramen_model::{Clock, SystemClock};
+use rustix::process::Signal;
 use serde_json::json;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -16,7 +17,7 @@ const PARTITIONS_PER_TOPIC: u32 = 1000;
 /// The time between two checks of the node's progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Arguments of `duramen bench partitions`.
+/// Arguments of `just bench partitions`.
 #[derive(Debug, clap::Args)]
 pub struct PartitionsArgs {
     /// Numbers of partitions to measure, each on a new node
@@ -24,7 +25,7 @@ pub struct PartitionsArgs {
     #[arg(value_parser = clap::value_parser!(u32).range(1..=100_000))]
     counts: Vec<u32>,
     /// Seconds to wait before memory is measured
-    #[arg(long, default_value_t = 10.0, value_parser = super::seconds)]
+    #[arg(long, default_value_t = 10.0, value_parser = seconds)]
     idle: f64,
     /// Parent directory for the temporary data directories
     #[arg(long, default_value = ".", value_parser = path())]
@@ -105,7 +106,7 @@ async fn measure(
     rest().await;
     let disk = target.disk_bytes().saturating_sub(disk_before) as f64 / 1024.0;
     let started_at = clock.monotonic();
-    let home = target.stop()?;
+    let home = target.stop(Signal::TERM)?;
     let stopped = clock.monotonic() - started_at;
     // Wait before restarting the node, to avoid distorting the startup time. On an ext4 file system with journaling
     // disabled, allocating an inode is slow for a few seconds after many inodes were freed.
@@ -131,11 +132,7 @@ async fn measure(
 
 /// Creates topics with a total of `partitions` partitions. Returns each topic's name and partition count.
 async fn create(target: &BenchServer, partitions: u32) -> Result<Vec<(String, u32)>, BenchError> {
-    let refused = |error: ClientError| BenchError::Refused { message: error.to_string() };
-    let mut admin = Client::connect(&target.access.addr, ClientOptions::default())
-        .await
-        .map_err(refused)?
-        .admin();
+    let mut admin = Client::connect(&target.access.addr, ClientOptions::default()).await?.admin();
     let mut topics = Vec::new();
     let mut left = partitions;
     while left > 0 {
@@ -143,7 +140,7 @@ async fn create(target: &BenchServer, partitions: u32) -> Result<Vec<(String, u3
         let partitions = left.min(PARTITIONS_PER_TOPIC);
         let request =
             pb::CreateTopicRequest { name: name.clone(), partitions, ..Default::default() };
-        admin.create_topic(request).await.map_err(refused)?;
+        admin.create_topic(request).await?;
         topics.push((name, partitions));
         left -= partitions;
     }

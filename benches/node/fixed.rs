@@ -1,15 +1,15 @@
 //! Compares a topic of fixed-length records with an ordinary one that holds the same records.
 
-use super::BenchError;
-use super::load;
-use super::process::{BenchServer, LogGrpcClient};
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_client::{Admin, Client, ClientError, ClientOptions};
+use duramen_client::{Admin, Client, ClientOptions};
+use duramen_data_commands::bench::BenchError;
+use duramen_data_commands::bench::load;
+use duramen_data_commands::bench::process::{BenchServer, LogGrpcClient};
 use duramen_guards::chance_of_machine;
 use duramen_model::{Clock, SystemClock};
 use pb::fetch_request::Position;
 use serde_json::json;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const TOPIC: &str = "measured";
@@ -22,7 +22,7 @@ const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 /// The interval between checks of whether all segments have been converted to fixed-length rows.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Arguments of `duramen bench fixed`.
+/// Arguments of `just bench fixed`.
 #[derive(Debug, clap::Args)]
 pub struct FixedLengthBenchArgs {
     /// Number of records in each topic
@@ -68,12 +68,6 @@ pub async fn run(args: FixedLengthBenchArgs) -> Result<(), BenchError> {
     Ok(())
 }
 
-impl From<ClientError> for BenchError {
-    fn from(error: ClientError) -> Self {
-        Self::Refused { message: error.to_string() }
-    }
-}
-
 /// Starts a fresh node, fills a topic on it, and measures reads from the topic.
 async fn measure(args: &FixedLengthBenchArgs, is_fixed: bool) -> Result<[f64; 5], BenchError> {
     // Appends are not measured, so they need no fsync.
@@ -111,7 +105,7 @@ async fn measure(args: &FixedLengthBenchArgs, is_fixed: bool) -> Result<[f64; 5]
         stored as f64 / records as f64,
         target.disk_bytes().saturating_sub(disk_before) as f64 / f64::from(1 << 20),
         read_at_random(&mut log, records, WARM_READS, &|| Ok(())).await?,
-        read_at_random(&mut log, records, COLD_READS, &|| target.evict_files()).await?,
+        read_at_random(&mut log, records, COLD_READS, &|| evict_files(&target)).await?,
         sequential.rate(),
     ])
 }
@@ -162,4 +156,44 @@ async fn read_at_random(
         }
     }
     Ok(times.value_at_quantile(0.5) as f64 / 1e3)
+}
+
+/// Evicts the node's files from the page cache.
+fn evict_files(target: &BenchServer) -> Result<(), BenchError> {
+    let evicted = target.home().map_or(Ok(()), evict_below);
+    evicted.map_err(BenchError::io("cannot remove the node's files from the page cache"))
+}
+
+#[allow(clippy::disallowed_methods, reason = "the files of another process, outside of any log")]
+fn evict_below(directory: &Path) -> std::io::Result<()> {
+    for entry in std::fs::read_dir(directory)?.flatten() {
+        let file_type = entry.file_type()?;
+        if file_type.is_dir() {
+            evict_below(&entry.path())?;
+        // The node may have removed the file meanwhile.
+        } else if file_type.is_file()
+            && let Ok(file) = std::fs::File::open(entry.path())
+        {
+            // Sync the file first, because the kernel does not evict dirty pages.
+            file.sync_data()?;
+            #[cfg(target_os = "linux")]
+            rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed)?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn fixed_length_records_take_less_space_than_the_same_in_an_ordinary_topic() {
+        let home = crate::tests::prepare();
+        let dir = home.path().to_owned();
+        let args = FixedLengthBenchArgs { records: 4000, size: 32, batch: 16, dir, json: true };
+        let [ordinary, ..] = measure(&args, false).await.unwrap();
+        let [fixed, ..] = measure(&args, true).await.unwrap();
+        assert!(fixed < ordinary, "{fixed} and {ordinary} stored bytes per record");
+    }
 }

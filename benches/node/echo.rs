@@ -2,15 +2,89 @@
 //! node (one thread, equal flow control windows). It acknowledges produce requests at once, and serves fetches from
 //! memory.
 
-use super::BenchError;
 use bytes::Bytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_data_commands::bench::BenchError;
+use duramen_data_commands::bench::case::{BenchCase, BenchTrafficPattern};
+use duramen_data_commands::bench::load::{self, LoadGeneratorStats};
+use duramen_data_commands::bench::measure::{BenchSettings, connect_lock_step_producers, produce};
+use duramen_data_commands::bench::process::{ServerAddressAndCredentials, own_program};
+use duramen_data_commands::bench::route::BenchTopicLeaders;
 use pb::fetch_request::Position;
 use pb::log_server::{Log, LogServer};
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
 use std::pin::Pin;
+use std::process::{Child, Command, Stdio};
 use tokio_stream::{Stream, StreamExt};
 use tonic::{Request, Response, Status, Streaming};
+
+/// An echo server in another process. Dropping it kills the process.
+#[derive(Debug)]
+pub struct EchoServer {
+    pub access: ServerAddressAndCredentials,
+    child: Child,
+}
+
+impl EchoServer {
+    pub fn start() -> Result<Self, BenchError> {
+        let mut child = Command::new(own_program()?)
+            .arg("echo-server")
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .spawn()
+            .map_err(BenchError::io("cannot start the echo server"))?;
+        let stdout = child.stdout.take().expect("stdout is piped");
+        let mut server = Self { access: ServerAddressAndCredentials::default(), child };
+        let mut line = String::new();
+        let read = BufReader::new(stdout).read_line(&mut line);
+        read.map_err(BenchError::io("cannot read the echo server's address"))?;
+        server.access.addr = line.trim().to_owned();
+        if server.access.addr.is_empty() {
+            let reason = "it exited without reporting its address".into();
+            return Err(BenchError::NotReady { what: "echo server", reason });
+        }
+        Ok(server)
+    }
+
+    /// Runs a case against the echo server, if the case can run without a log. `node` is the node's result.
+    pub async fn measure(
+        &self,
+        case: &BenchCase,
+        plan: &BenchSettings,
+        node: &LoadGeneratorStats,
+    ) -> Result<Option<LoadGeneratorStats>, BenchError> {
+        match case.load {
+            BenchTrafficPattern::Tail | BenchTrafficPattern::Steady(_) => Ok(None),
+            BenchTrafficPattern::CatchUp { .. } => {
+                // Have the echo server send as many gRPC messages as the node did, with the same average size.
+                let message_bytes = node.received_bytes / node.messages.max(1);
+                let request = pb::FetchRequest {
+                    position: Some(Position::BeforeEnd(node.messages)),
+                    max_bytes: u32::try_from(message_bytes).unwrap_or(u32::MAX),
+                    ..Default::default()
+                };
+                let mut sample = load::read(&self.access, request).await?;
+                // The echo server sends bytes without records, so use the record count that the node returned for
+                // the same number of bytes.
+                sample.records = node.records;
+                Ok(Some(sample))
+            }
+            _ => {
+                let route = BenchTopicLeaders::to(&self.access, case);
+                let producers = connect_lock_step_producers(case, &route).await?;
+                Ok(Some(Box::pin(produce(case, plan, &route, producers)).await?))
+            }
+        }
+    }
+}
+
+impl Drop for EchoServer {
+    fn drop(&mut self) {
+        // Killing and waiting fail only if the process has already exited.
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
 
 struct EchoLogService;
 

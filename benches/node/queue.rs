@@ -1,12 +1,12 @@
 //! Benchmarks the work queue: the throughput of the full cycle of enqueue, dequeue and acknowledgement, and the cost of
 //! a large backlog.
 
-use super::process::BenchServer;
-use super::{BenchError, seconds};
 use bytes::Bytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_client::{Client, ClientError, ClientOptions, Queue};
+use duramen_client::{Client, ClientOptions, Queue};
 use duramen_commands::support::path::path;
+use duramen_data_commands::bench::process::BenchServer;
+use duramen_data_commands::bench::{BenchError, seconds};
 use duramen_model::{Clock, SystemClock};
 use futures_util::future::try_join_all;
 use pb::settled_message::Verdict;
@@ -25,7 +25,7 @@ const RELEASE_SECONDS_MAX: u32 = 15;
 /// The maximum number of batches by which a producer may be ahead of its consumer.
 const BATCHES_AHEAD: u32 = 10;
 
-/// Arguments of `duramen bench queue`.
+/// Arguments of `just bench queue`.
 #[derive(Debug, clap::Args)]
 pub struct QueueArgs {
     /// Number of messages to enqueue, dequeue and acknowledge in batches
@@ -61,20 +61,16 @@ pub struct QueueArgs {
     json: bool,
 }
 
-fn to_bench_error(error: ClientError) -> BenchError {
-    BenchError::Refused { message: error.to_string() }
-}
-
 async fn connect(target: &BenchServer) -> Result<Queue, BenchError> {
     let client = Client::connect(&target.access.addr, ClientOptions::default()).await;
-    Ok(client.map_err(to_bench_error)?.queue())
+    Ok(client?.queue())
 }
 
 /// Starts a new node with an empty namespace.
 async fn start(args: &QueueArgs) -> Result<BenchServer, BenchError> {
     let target = BenchServer::start(&args.dir, "fsync").await?;
     let request = pb::CreateNamespaceRequest { name: NAMESPACE.into(), shards: args.shards };
-    connect(&target).await?.create_namespace(request).await.map_err(to_bench_error)?;
+    connect(&target).await?.create_namespace(request).await?;
     Ok(target)
 }
 
@@ -150,7 +146,7 @@ async fn ack_messages(
         ..Default::default()
     });
     let request = pb::SettleRequest { messages: messages.collect() };
-    let settled = queue.settle(request).await.map_err(to_bench_error)?.settled;
+    let settled = queue.settle(request).await?.settled;
     if settled.iter().all(|settled| *settled) {
         return Ok(());
     }
@@ -174,7 +170,7 @@ async fn batched(target: &BenchServer, args: &QueueArgs) -> Result<f64, BenchErr
                 let count = left.min(args.batch.into());
                 room.acquire_many(count as u32).await.expect("it is never closed").forget();
                 let request = messages(name, count, args.size);
-                producer.enqueue(request).await.map_err(to_bench_error)?;
+                producer.enqueue(request).await?;
                 left -= count;
             }
             Ok::<_, BenchError>(())
@@ -183,7 +179,7 @@ async fn batched(target: &BenchServer, args: &QueueArgs) -> Result<f64, BenchErr
             let mut left = each;
             while left > 0 {
                 let request = dequeue_request(name, args.batch, WAIT_MS);
-                let messages = consumer.dequeue(request).await.map_err(to_bench_error)?.messages;
+                let messages = consumer.dequeue(request).await?.messages;
                 let count = messages.len();
                 left -= count as u64;
                 if count > 0 {
@@ -213,11 +209,8 @@ async fn one_by_one(target: &BenchServer, args: &QueueArgs) -> Result<f64, Bench
         let cycles = &cycles;
         async move {
             while clock.monotonic() < until {
-                queue.enqueue(messages(name, 1, args.size)).await.map_err(to_bench_error)?;
-                let messages = queue
-                    .dequeue(dequeue_request(name, 1, WAIT_MS))
-                    .await
-                    .map_err(to_bench_error)?;
+                queue.enqueue(messages(name, 1, args.size)).await?;
+                let messages = queue.dequeue(dequeue_request(name, 1, WAIT_MS)).await?;
                 ack_messages(queue, messages.messages).await?;
                 cycles.fetch_add(1, Ordering::Relaxed);
             }
@@ -246,21 +239,21 @@ async fn measure_backlog(
     let mut queue = connect(&target).await?;
     let mut tomorrow = messages("many", 1, args.size);
     tomorrow.messages[0].delay_ms = 24 * 3600 * 1_000;
-    queue.enqueue(tomorrow).await.map_err(to_bench_error)?;
-    queue.enqueue(messages("few", 1_000, args.size)).await.map_err(to_bench_error)?;
+    queue.enqueue(tomorrow).await?;
+    queue.enqueue(messages("few", 1_000, args.size)).await?;
     let dequeue_empty_us = median_dequeue(&mut queue, "few", &clock).await?;
     let before = target.resident_bytes();
     let mut left = args.waiting;
     while left > 0 {
         let count = left.min(args.batch.into());
-        queue.enqueue(messages("many", count, args.size)).await.map_err(to_bench_error)?;
+        queue.enqueue(messages("many", count, args.size)).await?;
         left -= count;
     }
     let grown = target.resident_bytes().zip(before).map(|(now, before)| now as f64 - before as f64);
     let dequeue_us = median_dequeue(&mut queue, "many", &clock).await?;
     drop(queue);
     let disk_bytes = target.disk_bytes();
-    let home = target.kill();
+    let home = target.kill()?;
     let started_at = clock.monotonic();
     let target = BenchServer::start_on(home, "fsync").await?;
     loop {
@@ -288,11 +281,7 @@ async fn measure_backlog(
 async fn finish_all(target: &BenchServer, disk_bytes: u64) -> Result<u64, BenchError> {
     let mut queue = connect(target).await?;
     loop {
-        let messages = queue
-            .dequeue(dequeue_request("many", 1_000, WAIT_MS))
-            .await
-            .map_err(to_bench_error)?
-            .messages;
+        let messages = queue.dequeue(dequeue_request("many", 1_000, WAIT_MS)).await?.messages;
         if messages.is_empty() {
             break;
         }
@@ -317,8 +306,7 @@ async fn median_dequeue(
     let mut times = Vec::new();
     for _ in 0..500 {
         let started_at = clock.monotonic();
-        let messages =
-            queue.dequeue(dequeue_request(name, 1, 0)).await.map_err(to_bench_error)?.messages;
+        let messages = queue.dequeue(dequeue_request(name, 1, 0)).await?.messages;
         times.push((clock.monotonic() - started_at).as_micros() as u64);
         if messages.is_empty() {
             return Err(BenchError::GuaranteeViolated {
@@ -328,4 +316,29 @@ async fn median_dequeue(
     }
     times.sort_unstable();
     Ok(times[times.len() / 2])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn messages_pass_through_the_queue_in_batches_and_one_by_one() {
+        let home = crate::tests::prepare();
+        let args = QueueArgs {
+            messages: 1000,
+            queues: 2,
+            shards: 1,
+            batch: 100,
+            connections: 2,
+            seconds: 0.2,
+            size: 100,
+            waiting: 0,
+            dir: home.path().to_owned(),
+            json: true,
+        };
+        let target = start(&args).await.unwrap();
+        assert!(batched(&target, &args).await.unwrap() > 0.0);
+        assert!(one_by_one(&target, &args).await.unwrap() > 0.0);
+    }
 }
