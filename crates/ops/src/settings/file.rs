@@ -42,18 +42,21 @@ pub fn read(file: &Path, text: &str) -> Result<Vec<ConfigFileEntry>, SettingProb
     });
     let read = if is_yaml { from_yaml(text) } else { from_toml(text) };
     read.map_err(|(line, mut message)| {
-        message.extend(text.lines().nth(line.saturating_sub(1)).and_then(invisible_character_hint));
+        // The YAML parser may notice such a character only in a later line.
+        let lines = (1..=line).zip(text.lines());
+        message.extend(lines.filter_map(invisible_character_hint).last());
         SettingProblem::Syntax { file: file.to_owned(), line, message }
     })
 }
 
 /// Points out a character that looks like a space or like nothing. Text that was copied from a web page often has one.
-fn invisible_character_hint(line: &str) -> Option<String> {
+fn invisible_character_hint((number, line): (usize, &str)) -> Option<String> {
     let is_zero_width = |c: char| matches!(c, '\u{200b}'..='\u{200f}' | '\u{2060}');
     let is_invisible = |c: char| is_zero_width(c) || (c.is_whitespace() && !c.is_ascii());
     let (index, character) = line.chars().enumerate().find(|(_, c)| is_invisible(*c))?;
     Some(format!(
-        "; column {} has the invisible character U+{:04X}: delete it, or type an ordinary space",
+        "; line {number}, column {} has the invisible character U+{:04X}: delete it, or type an \
+         ordinary space",
         index + 1,
         u32::from(character)
     ))
@@ -194,6 +197,8 @@ mod tests {
             read(Path::new("node.toml"), "[log]\ndurability\u{a0}= \"os\"\n").unwrap_err();
         let text = problem.to_string();
         assert!(text.contains("column 11 has the invisible character U+00A0"), "{text}");
+        let problem = read(Path::new("node.yaml"), "data_dir:\u{a0}a\nlog:\n").unwrap_err();
+        assert!(problem.to_string().contains("line 1, column 10 has the invisible"), "{problem}");
     }
 
     #[test]
