@@ -261,7 +261,8 @@ fn every_kind_has_a_rule_with_its_severity_and_a_runbook_that_exists() {
     for kind in kinds::ALL {
         let selector = format!("kind=\"{}\"", kind.name);
         let rule = rules.split("- alert:").find(|rule| rule.contains(&selector)).expect(kind.name);
-        let metric = if kind.severity == kinds::Severity::Page { "alerts" } else { "warnings" };
+        // Stopped backups are no single node's fault.
+        let metric = if **kind == kinds::BACKUPS_STOPPED { "warnings" } else { "alert_culprit" };
         for text in [
             format!("duramen_{metric}{{job!=\"\", {selector}}}"),
             format!("severity: {}", kind.severity.name()),
@@ -269,10 +270,6 @@ fn every_kind_has_a_rule_with_its_severity_and_a_runbook_that_exists() {
         ] {
             assert!(rule.contains(&text), "{rule} lacks {text}");
         }
-        // Stopped backups are no single node's fault.
-        let names_culprit =
-            rule.contains(&format!("duramen_alert_culprit{{job!=\"\", {selector}}}"));
-        assert!(names_culprit || **kind == kinds::BACKUPS_STOPPED, "{rule} names no culprit");
         let (page, anchor) = kind.runbook.split_once('#').unwrap();
         let heading = format!("## {}\n", anchor.replace('-', " "));
         let renamed = format!("<a id=\"{anchor}\"></a>\n\n## ");

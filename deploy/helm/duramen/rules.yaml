@@ -1,8 +1,7 @@
 # Alerting rules for Prometheus: name this file under `rule_files`. The Helm chart installs it too.
 # A node raises an alert only after its cause has persisted, so these rules add no delay. `duramen alerts` shows
 # details. `severity: page` means that clients are affected, or soon will be.
-# The labels `name`, `topic`, `group` and `queue` name the culprit. The second half of such a rule covers nodes of earlier
-# releases, which only count their alerts.
+# The labels `name`, `topic`, `group` and `queue` name the culprit.
 # With several clusters, give each its own job. The chart narrows every `job!=""` to its own nodes.
 groups:
   - name: duramen
@@ -62,216 +61,168 @@ groups:
           summary: A node has started five times in ten minutes.
           runbook: docs/runbooks.md#a-node-is-lost
       - alert: DuramenSlowDisk
-        expr: >-
-          duramen_alert_culprit{job!="", kind="slow_disk"}
-          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="slow_disk"} > 0
+        expr: duramen_alert_culprit{job!="", kind="slow_disk"}
         labels: {severity: page}
         annotations:
           summary: A flush takes far longer than usual.
           description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-disk-is-slow
       - alert: DuramenErrors
-        expr: >-
-          duramen_alert_culprit{job!="", kind="errors"}
-          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="errors"} > 0
+        expr: duramen_alert_culprit{job!="", kind="errors"}
         labels: {severity: page}
         annotations:
           summary: A partition rejects or fails far more requests than usual.
           description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-part-is-out-of-service
       - alert: DuramenStuckGroup
-        expr: >-
-          duramen_alert_culprit{job!="", kind="stuck_group"}
-          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="stuck_group"} > 0
+        expr: duramen_alert_culprit{job!="", kind="stuck_group"}
         labels: {severity: page}
         annotations:
           summary: A member of a consumer group is not making progress.
           description: At {{ or $labels.name $labels.instance }}{{ with $labels.group }}, for the group {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-group-is-stuck
       - alert: DuramenDamage
-        expr: >-
-          duramen_alert_culprit{job!="", kind="damage"}
-          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="damage"} > 0
+        expr: duramen_alert_culprit{job!="", kind="damage"}
         labels: {severity: page}
         annotations:
           summary: A replica is damaged.
           description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-replica-is-damaged
       - alert: DuramenNoMajority
-        expr: >-
-          duramen_alert_culprit{job!="", kind="no_majority"}
-          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="no_majority"} > 0
+        expr: duramen_alert_culprit{job!="", kind="no_majority"}
         labels: {severity: page}
         annotations:
           summary: Too few replicas of a partition can be reached.
           description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-majority-is-lost
       - alert: DuramenNoLeader
-        expr: >-
-          duramen_alert_culprit{job!="", kind="no_leader"}
-          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="no_leader"} > 0
+        expr: duramen_alert_culprit{job!="", kind="no_leader"}
         labels: {severity: page}
         annotations:
           summary: A partition has no leader.
           description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-partition-has-no-leader
       - alert: DuramenStalled
-        expr: >-
-          duramen_alert_culprit{job!="", kind="stalled"}
-          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="stalled"} > 0
+        expr: duramen_alert_culprit{job!="", kind="stalled"}
         labels: {severity: page}
         annotations:
           summary: Requests are waiting for an unresponsive disk, replica or thread.
           description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-disk-is-slow
       - alert: DuramenOutOfService
-        expr: >-
-          duramen_alert_culprit{job!="", kind="out_of_service"}
-          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="out_of_service"} > 0
+        expr: duramen_alert_culprit{job!="", kind="out_of_service"}
         labels: {severity: page}
         annotations:
           summary: A component of a node is quarantined, has stopped or keeps failing.
           description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-part-is-out-of-service
       - alert: DuramenDiskFull
-        expr: >-
-          duramen_alert_culprit{job!="", kind="disk_full"}
-          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="disk_full"} > 0
+        expr: duramen_alert_culprit{job!="", kind="disk_full"}
         labels: {severity: page}
         annotations:
           summary: A disk is full.
           description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-disk-is-full
       - alert: DuramenDiskFilling
-        expr: >-
-          duramen_alert_culprit{job!="", kind="disk_filling"}
-          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="disk_filling"} > 0
+        expr: duramen_alert_culprit{job!="", kind="disk_filling"}
         labels: {severity: page}
         annotations:
           summary: A disk will be full within a day.
           description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-disk-is-full
       - alert: DuramenTieringFailing
-        expr: >-
-          duramen_alert_culprit{job!="", kind="store_away"}
-          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="store_away"} > 0
+        expr: duramen_alert_culprit{job!="", kind="store_away"}
         labels: {severity: page}
         annotations:
           summary: The object store of tiered topics is failing, or an object is missing.
           description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#the-store-is-away
       - alert: DuramenCertificateExpiring
-        expr: >-
-          duramen_alert_culprit{job!="", kind="certificate_expiring"}
-          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="certificate_expiring"} > 0
+        expr: duramen_alert_culprit{job!="", kind="certificate_expiring"}
         labels: {severity: page}
         annotations:
           summary: A certificate expires within a day, or has expired.
           description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-certificate-ends
       - alert: DuramenConnectionsFull
-        expr: >-
-          duramen_alert_culprit{job!="", kind="connections_full"}
-          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="connections_full"} > 0
+        expr: duramen_alert_culprit{job!="", kind="connections_full"}
         labels: {severity: page}
         annotations:
           summary: A port has reached its connection limit.
           description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-client-is-noisy
       - alert: DuramenDuplicateNode
-        expr: >-
-          duramen_alert_culprit{job!="", kind="duplicate_node"}
-          or ignoring (node, name, topic, group, queue) duramen_alerts{job!="", kind="duplicate_node"} > 0
+        expr: duramen_alert_culprit{job!="", kind="duplicate_node"}
         labels: {severity: page}
         annotations:
           summary: Two processes are running as the same node.
           description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-node-runs-twice
       - alert: DuramenLaggingFollower
-        expr: >-
-          count without (instance, pod) (duramen_alert_culprit{job!="", kind="lagging_follower"}
-          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="lagging_follower"} > 0)
+        expr: count without (instance, pod) (duramen_alert_culprit{job!="", kind="lagging_follower"})
         labels: {severity: warning}
         annotations:
           summary: Replicas on another node are behind.
           description: "Node {{ or $labels.name \"unknown\" }}; nodes that report it: {{ $value }}."
           runbook: docs/runbooks.md#a-node-is-lost
       - alert: DuramenFlood
-        expr: >-
-          duramen_alert_culprit{job!="", kind="flood"}
-          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="flood"} > 0
+        expr: duramen_alert_culprit{job!="", kind="flood"}
         labels: {severity: warning}
         annotations:
           summary: A partition receives far more traffic than usual.
           description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-client-is-noisy
       - alert: DuramenRestarts
-        expr: >-
-          duramen_alert_culprit{job!="", kind="restarts"}
-          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="restarts"} > 0
+        expr: duramen_alert_culprit{job!="", kind="restarts"}
         labels: {severity: warning}
         annotations:
           summary: A partition has restarted.
           description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-part-is-out-of-service
       - alert: DuramenDeadLetters
-        expr: >-
-          duramen_alert_culprit{job!="", kind="dead_letters"}
-          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="dead_letters"} > 0
+        expr: duramen_alert_culprit{job!="", kind="dead_letters"}
         labels: {severity: warning}
         annotations:
           summary: A queue has new dead letters.
           description: At {{ or $labels.name $labels.instance }}{{ with $labels.queue }}, for the queue {{ . }}{{ end }}.
           runbook: docs/runbooks.md#dead-letters-arrive
       - alert: DuramenNodeLost
-        expr: >-
-          count without (instance, pod) (duramen_alert_culprit{job!="", kind="node_lost"}
-          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="node_lost"} > 0)
+        expr: count without (instance, pod) (duramen_alert_culprit{job!="", kind="node_lost"})
         labels: {severity: warning}
         annotations:
           summary: A member of the cluster is unreachable.
           description: "Node {{ or $labels.name \"unknown\" }}; nodes that report it: {{ $value }}."
           runbook: docs/runbooks.md#a-node-is-lost
       - alert: DuramenTooFewReplicas
-        expr: >-
-          duramen_alert_culprit{job!="", kind="too_few_replicas"}
-          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="too_few_replicas"} > 0
+        expr: duramen_alert_culprit{job!="", kind="too_few_replicas"}
         labels: {severity: warning}
         annotations:
           summary: A partition has fewer working replicas than it should.
           description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-node-is-lost
       - alert: DuramenCertificateDue
-        expr: >-
-          duramen_alert_culprit{job!="", kind="certificate_due"}
-          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="certificate_due"} > 0
+        expr: duramen_alert_culprit{job!="", kind="certificate_due"}
         labels: {severity: warning}
         annotations:
           summary: A certificate expires within two weeks.
           description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-certificate-ends
       - alert: DuramenCertificateRejected
-        expr: >-
-          duramen_alert_culprit{job!="", kind="certificate_rejected"}
-          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="certificate_rejected"} > 0
+        expr: duramen_alert_culprit{job!="", kind="certificate_rejected"}
         labels: {severity: warning}
         annotations:
           summary: A node has not applied its changed certificate, CAs or revocation lists.
           description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-certificate-is-rejected
       - alert: DuramenProviderKeysStale
-        expr: >-
-          duramen_alert_culprit{job!="", kind="provider_keys_stale"}
-          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="provider_keys_stale"} > 0
+        expr: duramen_alert_culprit{job!="", kind="provider_keys_stale"}
         labels: {severity: warning}
         annotations:
           summary: A node cannot fetch the keys of the identity provider.
           description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#provider-keys-are-stale
       - alert: DuramenOpenTransaction
-        expr: >-
-          duramen_alert_culprit{job!="", kind="open_transaction"}
-          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="open_transaction"} > 0
+        expr: duramen_alert_culprit{job!="", kind="open_transaction"}
         labels: {severity: warning}
         annotations:
           summary: A transaction has held readers back for more than a minute.
@@ -289,72 +240,56 @@ groups:
           summary: The last backup is older than alerts.backup_age_max.
           runbook: docs/runbooks.md#backups-have-stopped
       - alert: DuramenNotReady
-        expr: >-
-          duramen_alert_culprit{job!="", kind="not_ready"}
-          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="not_ready"} > 0
+        expr: duramen_alert_culprit{job!="", kind="not_ready"}
         labels: {severity: warning}
         annotations:
           summary: A node is still starting, joining or leaving, or was removed.
           description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-node-is-lost
       - alert: DuramenDegraded
-        expr: >-
-          duramen_alert_culprit{job!="", kind="degraded"}
-          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="degraded"} > 0
+        expr: duramen_alert_culprit{job!="", kind="degraded"}
         labels: {severity: warning}
         annotations:
           summary: Background work is failing, such as compaction or key indexing.
           description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-part-is-out-of-service
       - alert: DuramenWrongClock
-        expr: >-
-          duramen_alert_culprit{job!="", kind="wrong_clock"}
-          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="wrong_clock"} > 0
+        expr: duramen_alert_culprit{job!="", kind="wrong_clock"}
         labels: {severity: warning}
         annotations:
           summary: A node's clock is far from the cluster's time.
           description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-clock-is-wrong
       - alert: DuramenLongMaintenance
-        expr: >-
-          count without (instance, pod) (duramen_alert_culprit{job!="", kind="long_maintenance"}
-          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="long_maintenance"} > 0)
+        expr: count without (instance, pod) (duramen_alert_culprit{job!="", kind="long_maintenance"})
         labels: {severity: warning}
         annotations:
           summary: A node has been in maintenance for more than four hours.
           description: Node {{ $labels.name }}.
           runbook: docs/runbooks.md#a-maintenance-was-forgotten
       - alert: DuramenSlowQueueShard
-        expr: >-
-          duramen_alert_culprit{job!="", kind="slow_queue_shard"}
-          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="slow_queue_shard"} > 0
+        expr: duramen_alert_culprit{job!="", kind="slow_queue_shard"}
         labels: {severity: warning}
         annotations:
           summary: A queue shard responds so slowly that dequeues skip it.
           description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-queue-shard-is-slow
       - alert: DuramenSlowRequests
-        expr: >-
-          duramen_alert_culprit{job!="", kind="slow_requests"}
-          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="slow_requests"} > 0
+        expr: duramen_alert_culprit{job!="", kind="slow_requests"}
         labels: {severity: warning}
         annotations:
           summary: Flushes or replicas keep taking longer than 100 ms.
           description: At {{ or $labels.name $labels.instance }}.
           runbook: docs/runbooks.md#a-disk-is-slow
       - alert: DuramenOverloaded
-        expr: >-
-          duramen_alert_culprit{job!="", kind="overloaded"}
-          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="overloaded"} > 0
+        expr: duramen_alert_culprit{job!="", kind="overloaded"}
         labels: {severity: warning}
         annotations:
           summary: Requests are rejected or delayed because of load.
           description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-client-is-noisy
       - alert: DuramenBadClient
-        expr: >-
-          duramen_alert_culprit{job!="", kind="bad_client"}
-          or ignoring (node, name, topic, group, queue) duramen_warnings{job!="", kind="bad_client"} > 0
+        expr: duramen_alert_culprit{job!="", kind="bad_client"}
         labels: {severity: warning}
         annotations:
           summary: A client sends invalid requests or timestamps, or does not read.

@@ -29,8 +29,6 @@ tests:
     input_series:
       - {series: 'duramen_alert_culprit{job="log", instance="a", kind="node_lost", node="n3", name="cedar"}', values: 1x2}
       - {series: 'duramen_alert_culprit{job="log", instance="b", kind="node_lost", node="n3", name="cedar"}', values: 1x2}
-      - {series: 'duramen_warnings{job="log", instance="a", kind="node_lost"}', values: 1x2}
-      - {series: 'duramen_warnings{job="log", instance="b", kind="node_lost"}', values: 1x2}
     alert_rule_test:
       - alertname: DuramenNodeLost
         eval_time: 4m
@@ -40,19 +38,15 @@ tests:
               summary: A member of the cluster is unreachable.
               description: "Node cedar; nodes that report it: 2."
               runbook: docs/runbooks.md#a-node-is-lost
-  - name: a stuck group is named, and a node of an earlier release still pages
+  - name: a stuck group is named
     interval: 4m
     input_series:
       - {series: 'duramen_alert_culprit{job="log", instance="a", kind="stuck_group", name="alder", group="billing"}', values: 1x2}
-      - {series: 'duramen_alerts{job="log", instance="a", kind="stuck_group"}', values: 1x2}
-      - {series: 'duramen_alerts{job="log", instance="old", kind="stuck_group"}', values: 1x2}
-      - {series: 'duramen_alerts{job="log", instance="calm", kind="stuck_group"}', values: 0x2}
     promql_expr_test:
       - expr: count by (alertname, instance, group) (ALERTS{alertstate="firing"})
         eval_time: 4m
         exp_samples:
           - {labels: '{alertname="DuramenStuckGroup", instance="a", group="billing"}', value: 1}
-          - {labels: '{alertname="DuramenStuckGroup", instance="old"}', value: 1}
   - name: partitions are counted once for the cluster, and not by a node that is cut off
     interval: 4m
     input_series:
