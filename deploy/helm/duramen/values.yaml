@@ -15,7 +15,7 @@ bootstrap: true
 leaveBeforeScaleIn: true
 # Before each upgrade, a job waits until the cluster is healthy: Kubernetes would stop a pod while another is down.
 healthyBeforeUpgrade: true
-# How long a rolling restart pauses after a node has caught up. Images up to 0.4.0 rely on this pause alone.
+# How long a rolling restart pauses after a node has caught up.
 minReadySeconds: 10
 # Must exceed the setting shutdown.grace (10 s) by at least 10.
 terminationGracePeriodSeconds: 30
@@ -45,14 +45,14 @@ tls:
   enabled: false
   # The cert-manager issuer that fills them, as in `{name: my-ca, kind: ClusterIssuer}`. Empty: you create them.
   issuerRef: {}
-  # Hides the other nodes' keys from each node's container, with a sidecar. Needs an image newer than 0.4.0.
+  # Hides the other nodes' keys from each node's container, with a sidecar.
   ownKeyOnly: false
 
 access:
   # Lines for `duramen acl load`. Turns access control on, and needs TLS.
   policy: []
 
-# An OpenID Connect provider whose tokens the nodes accept. Needs an image newer than 0.4.0.
+# An OpenID Connect provider whose tokens the nodes accept.
 # For clients without a certificate, also set access.policy, and settings.tls.client_certificates to "optional".
 oidc:
   issuer: "" # its URL, as in https://login.example.net/realms/company; empty: none
@@ -90,7 +90,7 @@ backup:
   url: ""
   existingClaim: ""
   # Connects as the client `backup`, with the secret NAME-backup-tls. Under access.policy, that client cannot change
-  # users or ACLs. Needs TLS, and an image newer than 0.4.0.
+  # users or ACLs. Needs TLS.
   ownCertificate: false
   keep: 7 # older backups are deleted after each successful run
   deadlineHours: 12 # a longer run is ended

@@ -28,7 +28,7 @@ check_terraform() {
 
 # The Helm chart on a real kubelet. chart.py lists the steps.
 check_chart() { # KUBERNETES-VERSION plain|everything [STEP…]
-  local previous=f19a2a9d
+  local previous=e4ea3f02
   find_static_program
   recipe_tools
   debian conntrack containerd containernetworking-plugins curl kcat openssl

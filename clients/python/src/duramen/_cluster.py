@@ -74,13 +74,11 @@ def judge(response: Response, request: Request) -> Json | Failure:
     error = str(error.get("message") if isinstance(error, dict) else error)[:REASON_CHARS_MAX]
     if error == "invalid namespace":
         error = "there is no such namespace: `Client.create_namespace` or `duramen queue namespace create` makes one"
-    elif "untagged enum NamespaceKey" in error:
-        error = "the node is of version 0.2.0 or earlier, and takes no lists of messages: upgrade it"
     # A node answers 503 also when its leader changes while a message is being stored.
     unknown = status >= 500 and status not in NOT_NOW or status < 300
     if request.key and (status == 503 or request.method == "GET"):
         return Failure(f"{status} {error}", False, status, not unknown and status not in NOT_NOW)
-    # The status for a name that a topic has, 409 or in earlier releases 500, has other causes too.
+    # The status 409 has other causes too, after which a retry can succeed.
     is_name_taken = request.path == "/ns" and error.startswith("there is a topic of this name")
     lacks_index = bool(request.key) and code == "not_now"
     final = not unknown and status not in NOT_NOW or is_name_taken or lacks_index

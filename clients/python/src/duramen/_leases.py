@@ -50,8 +50,6 @@ class Leases:
         client = self._client
         request = Request("/message/dequeue", body, "messages", True, client.timeout, client.deadline, wait, cancel)
         deliveries = client._cluster.ask(request)["messages"]
-        if any("attempt" not in delivery for delivery in deliveries):
-            raise Rejected("the node is of version 0.2.0 or earlier, and cannot extend leases over HTTP: upgrade it")
         # Not `leaseEndsMs`: this machine's clock may differ from the node's.
         jobs = [decode(delivery, Lease(time.monotonic() + self._seconds)) for delivery in deliveries]
         self._held.update(dict.fromkeys(jobs, True))

@@ -98,8 +98,6 @@ class Cluster:
             except RuntimeError as error:
                 errors.seek(0)
                 reason = errors.read().decode(errors="replace").strip() or str(error)
-                if "unexpected argument '--temporary'" in reason:
-                    reason = "it is too old for `Cluster`: use a newer program, or `Node`"
                 raise RuntimeError(f"{self.binary} did not start: {reason}") from None
 
     def __enter__(self) -> "Cluster":

@@ -5,11 +5,7 @@ import secrets
 from dataclasses import replace
 
 from ._cluster import Cluster, Request
-from ._errors import Rejected
 from ._messages import Json
-
-# How a node of version 0.4.0 rejects a numbered write.
-NOT_SUPPORTED = "a write takes no query string"
 
 
 class KeyWriter:
@@ -17,20 +13,13 @@ class KeyWriter:
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
-        self._is_supported = True
         self._partitions: dict[str, int] = {}
         # Idle ids with their next sequence numbers, by process, topic and partition. A fork must not reuse them.
         self._idle: dict[tuple[int, str, int], list[tuple[int, int]]] = {}
 
     def write(self, topic: str, key: str | bytes, request: Request) -> Json:
-        is_conditional = "If-Match" in request.headers or "If-None-Match" in request.headers
-        if is_conditional and self._is_supported:
-            try:
-                return self._write_numbered(topic, key.encode() if isinstance(key, str) else key, request)
-            except Rejected as error:
-                if NOT_SUPPORTED not in str(error):
-                    raise
-                self._is_supported = False
+        if "If-Match" in request.headers or "If-None-Match" in request.headers:
+            return self._write_numbered(topic, key.encode() if isinstance(key, str) else key, request)
         return self._cluster.ask(request)
 
     def _write_numbered(self, topic: str, key: bytes, request: Request) -> Json:

@@ -47,7 +47,7 @@
 - {name: DURAMEN_INSECURE_LISTEN, value: {{ not .Values.tls.enabled | quote }}}
 {{- if .Values.tls.enabled }}
 - {name: DURAMEN_TLS_DIR, value: /tls/$(POD)}
-# For the readiness probe. An image of 0.4.0 would reject the flag --caught-up.
+# For the readiness probe.
 - {name: DURAMEN_HEALTH_CAUGHT_UP, value: "true"}
 {{- end }}
 {{- if .Values.access.policy }}

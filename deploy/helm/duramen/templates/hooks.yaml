@@ -13,7 +13,7 @@
 
 {{- /*
 With --reuse-values, a release of an older chart lacks the value, and gets the job. Argo CD renders each upgrade as an
-installation, and runs these hooks at the real one too, where an image of 0.4.0 needs leaveBeforeScaleIn=false.
+installation, and runs these hooks at the real one too.
 It runs after "leave": a cluster that scales in to drop a dead node is healthy only once that node has left.
 A rollback does not wait: it is how an upgrade that broke a pod is undone.
 */}}

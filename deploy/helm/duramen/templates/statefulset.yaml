@@ -144,9 +144,6 @@ spec:
                     - {key: tls.crt, path: {{ $name }}-{{ . }}/node.pem}
                     - {key: tls.key, path: {{ $name }}-{{ . }}/node-key.pem}
                     - {key: crl.pem, path: {{ $name }}-{{ . }}/crl.pem}
-                    # The probes of 0.4.0 look only for these names.
-                    - {key: tls.crt, path: {{ $name }}-{{ . }}/client.pem}
-                    - {key: tls.key, path: {{ $name }}-{{ . }}/client-key.pem}
               {{- end }}
         {{- end }}
   volumeClaimTemplates:
