@@ -196,12 +196,7 @@ impl UploadCheckpointWriter {
             return Ok(());
         }
         // If this upload is cancelled, the changes are kept for the next attempt.
-        match self.store.put(&note_key(&self.name, number), note.encode()).await {
-            // Ignore a denied write. The credentials may allow only the key prefixes that older releases used, and a
-            // backup works without progress notes.
-            Err(error) if error.is_denied() => {}
-            put => put?,
-        }
+        self.store.put(&note_key(&self.name, number), note.encode()).await?;
         self.state.lock().0.changes.drain(..note.changes.len());
         *written = (number + 1, Instant::now());
         Ok(())

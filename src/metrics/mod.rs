@@ -141,7 +141,6 @@ impl NodeMetrics {
     }
 
     fn read_connections(&self, snapshot: &mut Snapshot) {
-        snapshot.number(&of::CONNECTIONS_GAVE_WAY, &[], 0.0);
         for RunningFrontendPort { port, counters, .. } in &self.ports.0 {
             let labels = [port.protocol.name];
             snapshot.number(&of::CONNECTIONS_OPEN, &labels, counters.open() as f64);

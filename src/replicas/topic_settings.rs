@@ -2,7 +2,6 @@
 //! section, whose declaration is used to parse them. A value is parsed before it is proposed to the catalogue, and
 //! again when a replica applies it.
 
-use super::partition::log_options;
 use duramen_metadata::cluster::{
     INTERNAL, LOCAL_RENAMED, LOCAL_RETENTION, LOCAL_RETENTION_BYTES, NO_STORE, REMOTE_STORAGE,
     TopicSettings, UNLIMITED, is_storable, is_topic_only, native_setting_name, topic_setting_names,
@@ -10,11 +9,6 @@ use duramen_metadata::cluster::{
 use duramen_ops::settings::fields::{self, Field};
 use duramen_ops::settings::{LogSettings, Settings};
 use slog::{Logger, warn};
-
-/// The topic settings that had no range check in earlier releases. For compatibility, they still accept every value
-/// with which a log works.
-const WITHOUT_LIMITS: [&str; 4] =
-    ["retention_age", "retention_bytes", "segment_age_max", "segment_bytes_max"];
 
 fn declaration(name: &str) -> Option<&'static Field> {
     if !topic_setting_names().contains(&name) {
@@ -53,8 +47,7 @@ pub(crate) fn to_catalogue_value(name: &str, value: &str) -> Result<String, Stri
     if !(field.set)(&mut settings, value) {
         return Err(format!("{name} is {value:?}: expected {}", field.expected));
     }
-    let works = WITHOUT_LIMITS.contains(&name) && log_options(&settings.log).validate().is_ok();
-    if !works && !(field.within_limits)(&settings) {
+    if !(field.within_limits)(&settings) {
         let limits = (field.limits)().unwrap_or_default();
         return Err(format!("{name} is {value}: allowed is {limits}"));
     }
@@ -154,14 +147,11 @@ mod tests {
     }
 
     #[test]
-    fn values_that_worked_in_earlier_versions_are_stored_as_they_are() {
+    fn a_storable_spelling_is_kept() {
         for (name, value) in [
             ("retention_age", "60s"),
-            ("retention_age", "1ms"),
             ("retention_age", ""),
             ("retention_bytes", "1.5GB"),
-            ("retention_bytes", "0B"),
-            ("segment_bytes_max", "4KiB"),
             ("plugins", "schema, redact"),
         ] {
             assert_eq!(to_catalogue_value(name, value).unwrap(), value);
@@ -169,9 +159,10 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_cannot_work_is_rejected_with_those_that_do() {
+    fn a_value_outside_the_limits_is_rejected_with_those_that_are_allowed() {
         for (name, value, advice) in [
             ("segment_bytes_max", "1KiB", "allowed is 64KiB to 64GiB"),
+            ("retention_age", "1ms", "allowed is 1s to 36500d"),
             ("plugin_deadline", "0s", "allowed is 1ms to 1h"),
             ("retention_bytes", "1000", "a size with its unit"),
         ] {

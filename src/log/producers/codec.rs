@@ -53,8 +53,8 @@ impl From<TryGetError> for ProducersError {
 }
 
 impl ProducerTable {
-    /// Returns the oldest format version that can represent this table, so that older releases, which know only
-    /// format 1, can read it whenever possible.
+    /// Returns the oldest format version that can represent this table. Every release rejects a snapshot that states
+    /// another version.
     pub(super) fn version(&self) -> u32 {
         if self.has_transactions() { VERSION } else { 1 }
     }

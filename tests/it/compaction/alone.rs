@@ -58,7 +58,7 @@ fn a_pass_keeps_the_newest_record_of_each_key_across_a_crash_and_after_it_is_tur
     alter(&node, "cleanup=delete").unwrap();
     append(&node, &keyless);
     assert_eq!(offsets(&node), [4, 6, 7, 8]);
-    alter(&node, "retention_age=1ms").unwrap();
+    alter(&node, "retention_age=1s").unwrap();
     node.until("retention has removed everything", |node| {
         node.partition(TOPIC, 0).start_offset() == Offset(9) && cold_files(node).is_empty()
     });

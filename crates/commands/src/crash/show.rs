@@ -83,22 +83,12 @@ struct RecordedActorMessage {
     bytes: u64,
 }
 
-/// The source files whose frames are omitted from backtraces, because every caught panic passes through them. The last
-/// two entries are the paths that the same files had in older releases.
-const PANIC_HANDLING_FILES: [&str; 4] = [
-    "supervision/src/exit.rs",
-    "supervision/src/instance.rs",
-    "supervision/exit.rs",
-    "supervision/life.rs",
-];
+/// The source files whose frames are omitted from backtraces, because every caught panic passes through them.
+const PANIC_HANDLING_FILES: [&str; 2] = ["supervision/src/exit.rs", "supervision/src/instance.rs"];
 /// The name prefixes of the functions in `PANIC_HANDLING_FILES`. Backtraces of a release build have no source locations, so the
 /// frames to omit must also be recognised by name.
-const PANIC_HANDLING_FUNCTIONS: [&str; 4] = [
-    "duramen_supervision::exit::",
-    "duramen_supervision::instance::",
-    "duramen::supervision::exit::",
-    "duramen::supervision::life::",
-];
+const PANIC_HANDLING_FUNCTIONS: [&str; 2] =
+    ["duramen_supervision::exit::", "duramen_supervision::instance::"];
 /// Path fragments that identify third-party source code.
 const THIRD_PARTY_PATHS: [&str; 2] = ["/.cargo/registry/", "/rustc/"];
 
@@ -258,8 +248,8 @@ mod tests {
                 { "function": "core::panicking::panic", "at": "" },
                 { "function": "actix::run<duramen::actors::X>", "at": "" },
                 { "function": "poll<duramen::actors::X>", "at": "/root/.cargo/registry/src/a.rs:1" },
-                { "function": "duramen::supervision::exit::{{closure}}",
-                    "at": "./src/supervision/exit.rs:1" },
+                { "function": "duramen_supervision::exit::{{closure}}",
+                    "at": "./crates/supervision/src/exit.rs:1" },
                 { "function": "<duramen::actors::X as Handler>::handle", "at": "./src/x.rs:1:2" },
             ] },
             "in_flight": 8, "in_hand": { "message": "Append", "id": 42, "since_ns": 1 },

@@ -21,8 +21,6 @@ const BYTES_MAX: usize = 64 << 20;
 const READ_BYTES: usize = 256 << 10;
 /// The time after which a request stops counting. Reads from an object store would otherwise exceed clients' timeouts.
 const TIME_MAX: Duration = Duration::from_secs(1);
-/// Counts up to this one have no time limit, because older clients rely on their being finished in one request.
-const UNTIMED_COUNT_MAX: u64 = 10_000;
 
 /// Returns the offset from which to read the last `count` records in the range `log`, or `log.start` if there are
 /// fewer. If a remaining count is returned too, the offset is an upper bound.
@@ -38,7 +36,7 @@ pub async fn count_back(
     if count == 0 || !partition.may_have_holes() {
         return Ok((back(log.end, count), None));
     }
-    let deadline = (count > UNTIMED_COUNT_MAX).then(|| Instant::now() + TIME_MAX);
+    let deadline = Instant::now() + TIME_MAX;
     let mut counter = RecordCounter { bytes: 0, deadline, runs: Vec::new() };
     let mut end = log.end;
     let mut missing = count;
@@ -78,7 +76,7 @@ pub async fn count_back(
 /// Collects the offsets that hold a record, within the limits of one request.
 struct RecordCounter {
     bytes: usize,
-    deadline: Option<Instant>,
+    deadline: Instant,
     /// The ranges of offsets in the current window that hold records, in ascending order.
     runs: Vec<Range<u64>>,
 }
@@ -92,7 +90,7 @@ impl RecordCounter {
         ignores_limits: bool,
     ) -> Result<bool, ReadError> {
         while window.start < window.end {
-            let is_late = self.deadline.is_some_and(|deadline| Instant::now() >= deadline);
+            let is_late = Instant::now() >= self.deadline;
             if !ignores_limits && (is_late || self.bytes >= BYTES_MAX) {
                 return Ok(false);
             }

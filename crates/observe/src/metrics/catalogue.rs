@@ -259,8 +259,6 @@ catalogue! {
         "gRPC calls and streams that clients have open. The limit is `rpc.calls_max`.";
     CALLS_REFUSED = "duramen_calls_refused_total" Counter "{call}" []
         "gRPC calls rejected because too many calls were open.";
-    CONNECTIONS_GAVE_WAY = "duramen_connections_gave_way_total" Counter "{connection}" []
-        "No longer used, always 0.";
     HANDSHAKES = "duramen_tls_handshakes_total" Counter "{handshake}" ["protocol", "outcome"]
         "TLS handshakes with clients, by outcome. The outcome `crowded` means that the node dropped an unfinished \
          handshake to make room for newer ones.";
