@@ -45,8 +45,8 @@ pub(super) struct PartitionBackupBounds {
     /// The id that the nodes store for this backup's set of end offsets. A later backup looks for this id to check
     /// that a node's disk has not been rolled back.
     pub cut_id: u64,
-    /// The cut ids of the backups that the leader has taken part in, or `None` if its version does not record them.
-    pub recorded_cuts: Option<Arc<pb::NotedCuts>>,
+    /// The cut ids of the backups that the leader has taken part in.
+    pub recorded_cuts: Arc<pb::NotedCuts>,
     /// The offset at which the partition continued after its latest recovery, or 0.
     pub reopened_at: Offset,
 }
@@ -105,7 +105,7 @@ async fn record_cut_id(
         () => Some(SettingsAccess::Off),
     };
     let recorded_cuts: Vec<_> =
-        responses.into_iter().map(|it| it.noted_cuts.map(Arc::new)).collect();
+        responses.into_iter().map(|it| Arc::new(it.noted_cuts.unwrap_or_default())).collect();
     for at in &mut cut.partitions {
         at.cut_id = cut_id;
         at.recorded_cuts = recorded_cuts[at.node].clone();
@@ -218,7 +218,7 @@ async fn while_paused(
                 cut,
                 node,
                 cut_id: 0,
-                recorded_cuts: None,
+                recorded_cuts: Arc::default(),
                 reopened_at: users
                     .recoveries()
                     .reopened_at(GroupId::partition_of(topic.id, number)),

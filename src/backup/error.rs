@@ -47,9 +47,6 @@ pub enum BackupError {
     /// A backup's manifest has a newer format than this binary can read.
     #[error("{object} was written by a newer version of duramen")]
     Newer { object: String },
-    /// A node runs a version that does not support the request.
-    #[error("the node at {address} is too old for this")]
-    OldNode { address: String },
     /// A transient failure: another attempt may succeed.
     #[error("{reason}")]
     Interrupted { reason: String },

@@ -37,9 +37,7 @@ pub(super) async fn matching_files(
         .await?;
     let mut is_same = batches.and_then(|it| checksum_at(it, last.end)) == Some(last.last_crc);
     // Compare the newest files first. If the partition has diverged from the backup, their last records differ.
-    for number in
-        (0..files.len()).rev().take(files_to_compare(earlier.cut_id, at.recorded_cuts.as_deref()))
-    {
+    for number in (0..files.len()).rev().take(files_to_compare(earlier.cut_id, &at.recorded_cuts)) {
         // Also compare the offset gap before the file. The backup has no records there, so the partition must not.
         let from = number.checked_sub(1).map_or(Offset(at.cut.start), |before| files[before].end);
         is_same =

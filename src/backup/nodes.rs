@@ -58,7 +58,6 @@ pub(super) fn hold_request(step: pb::HoldStep) -> pb::HoldRequest {
 pub(super) fn classify_client_error(address: &str, error: ClientError) -> BackupError {
     match &error {
         ClientError::Refused(refusal) => match refusal.code {
-            Code::Unimplemented => BackupError::OldNode { address: address.into() },
             // Even `Internal` is retriable, because a node whose disk has failed hands over its partitions or stops.
             Code::Unavailable
             | Code::NotFound

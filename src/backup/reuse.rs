@@ -42,19 +42,15 @@ pub(super) fn reusable(earlier: &Partition, cut: &pb::PartitionCut) -> Vec<Store
 
 /// Returns how many of the earlier backup's newest files must be compared with the partition before they are reused.
 /// `recorded_cuts` identifies the backups that the partition's leader remembers taking part in.
-pub(super) fn files_to_compare(
-    earlier_cut_id: u64,
-    recorded_cuts: Option<&pb::NotedCuts>,
-) -> usize {
-    match recorded_cuts {
-        // An older node does not record the backups that it took part in. Skip the comparison, because it would
-        // otherwise read all records twice in every backup.
-        None => 0,
-        Some(recorded_cuts) if recorded_cuts.since_start.contains(&earlier_cut_id) => 0,
+pub(super) fn files_to_compare(earlier_cut_id: u64, recorded_cuts: &pb::NotedCuts) -> usize {
+    if recorded_cuts.since_start.contains(&earlier_cut_id) {
+        0
+    } else if recorded_cuts.before_start.contains(&earlier_cut_id) {
         // The node remembers the earlier backup, so its disk was not rolled back. However, it has restarted since, and
         // may have lost the end of its log, so the newest file is compared.
-        Some(recorded_cuts) if recorded_cuts.before_start.contains(&earlier_cut_id) => 1,
-        Some(_) => usize::MAX,
+        1
+    } else {
+        usize::MAX
     }
 }
 

@@ -2,7 +2,9 @@
 
 use crate::actors::controller::PeerCalls;
 use bytes::Bytes;
-use duramen_api::control::{Answered, Answering, ControlError, Joined, NodeJoinRequest};
+use duramen_api::control::{
+    Answered, Answering, ControlError, Joined, KnownMember, NodeJoinRequest,
+};
 use duramen_client::ClientError;
 use duramen_client::wire::dial::{FallbackAddresses, NodeDialOptions, TimeoutBackoff};
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -11,7 +13,6 @@ use duramen_guards::tls::ClientTls;
 use duramen_metadata::cluster::{NodeReport, Rejection, RejectionKind};
 use duramen_model::{NodeId, with_causes};
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::OnceCell;
@@ -38,25 +39,11 @@ pub(crate) struct ControllerPeerClient {
     fallback: FallbackAddresses,
     backoff: TimeoutBackoff,
     newest: Arc<Mutex<(String, Weak<SharedConnection>)>>,
-    /// The members' names in the response that accepted this node. The released type [`Joined`] has no room for them.
-    member_names: Arc<Mutex<BTreeMap<NodeId, String>>>,
 }
 
 impl ControllerPeerClient {
     pub fn new(tls: Option<ClientTls>, proof: PeerProof, fallback: FallbackAddresses) -> Self {
-        Self {
-            tls,
-            proof,
-            fallback,
-            backoff: TimeoutBackoff::default(),
-            newest: Arc::default(),
-            member_names: Arc::default(),
-        }
-    }
-
-    /// Returns a member's name from the response to this node's join request, or an empty string if it gave none.
-    pub fn member_name(&self, node: NodeId) -> String {
-        self.member_names.lock().get(&node).cloned().unwrap_or_default()
+        Self { tls, proof, fallback, backoff: TimeoutBackoff::default(), newest: Arc::default() }
     }
 
     /// Connects to `addr`. Other calls can share the connection as long as the returned `Arc` is held.
@@ -134,13 +121,14 @@ impl PeerCalls for ControllerPeerClient {
                 let message = format!("{addr} accepted this node without assigning it an id");
                 return Err(ControlError::Unknown { message });
             }
-            *calls.member_names.lock() =
-                response.members.iter().map(|m| (NodeId(m.node), m.name.clone())).collect();
-            let members = response.members.into_iter();
+            let members = response.members.into_iter().map(|member| {
+                let pb::Member { node, uuid, rpc_addr, name } = member;
+                KnownMember { node: NodeId(node), uuid, rpc_addr, name }
+            });
             Ok(Answered::Here(Joined {
                 cluster_id: response.cluster_id,
                 node: NodeId(response.node),
-                members: members.map(|m| (NodeId(m.node), m.uuid, m.rpc_addr)).collect(),
+                members: members.collect(),
             }))
         })
     }
@@ -155,7 +143,7 @@ fn not_sent(error: ClientError) -> ControlError {
 /// that this node was removed. The client must not get that code, or it would conclude that its topic is gone.
 fn change_denied(error: ClientError) -> ControlError {
     match denied(error) {
-        ControlError::Rejected(Rejection { kind: RejectionKind::NotFound, message }) => {
+        ControlError::Rejected(Rejection { kind: RejectionKind::NotFound, message, .. }) => {
             ControlError::Unavailable { message, retry_after: RETRY_AFTER }
         }
         other => other,
@@ -169,7 +157,10 @@ fn denied(error: ClientError) -> ControlError {
         _ => return ControlError::Unknown { message: with_causes(&error) },
     };
     let message = refusal.message.clone();
-    let rejected = |kind| ControlError::Rejected(Rejection { kind, message: message.clone() });
+    let rejected = |kind| {
+        let detailed_reason = refusal.detailed_reason;
+        ControlError::Rejected(Rejection { kind, message: message.clone(), detailed_reason })
+    };
     match PeerRequestRejection::of(refusal) {
         PeerRequestRejection::Exists => rejected(RejectionKind::Exists),
         PeerRequestRejection::NotFound => rejected(RejectionKind::NotFound),

@@ -29,6 +29,7 @@ use crate::security::peer_proof;
 use crate::tree::{supervisor, task};
 use calls::ControllerPeerClient;
 use duramen_api::addresses::{Addresses, LocalIdentity, NodeLocation};
+use duramen_api::control::KnownMember;
 use duramen_api::control::{Answering, ControlApi};
 use duramen_api::presence::PresenceBoard;
 use duramen_metadata::cluster::{
@@ -86,7 +87,7 @@ impl ClusterComponents {
         let control = Control::new(ControlParts {
             leadership: Arc::clone(leadership),
             presence: presence.clone(),
-            calls: Arc::new(calls.clone()),
+            calls: Arc::new(calls),
             acts: Arc::clone(&replica_control),
             clock: Arc::clone(clock),
             logger: logger.new(o!("actor" => "node/controller")),
@@ -120,7 +121,6 @@ impl ClusterComponents {
             group: Mutex::default(),
             identity: Arc::clone(&identity),
             replicators,
-            calls,
         });
         let me = membership::local_node_info(settings, data_dir, rpc_addr);
         let maintenance = MaintenanceOptions {
@@ -207,7 +207,6 @@ pub(crate) struct ClusterComponentStarter {
     pub(crate) controller: Arc<OnceLock<PartitionHandle>>,
     identity: Arc<OnceLock<LocalIdentity>>,
     replicators: ReplicatorSpawnDeps,
-    calls: ControllerPeerClient,
 }
 
 struct ReplicatorSpawnDeps {
@@ -316,11 +315,11 @@ impl FormationHost for ClusterComponentStarter {
         admin.into_iter().flat_map(AccessChange::first_for).map(Command::Access).collect()
     }
 
-    fn meet(&self, members: &[(NodeId, String, String)]) {
+    fn meet(&self, members: &[KnownMember]) {
         let members = members.iter().cloned();
-        let listed = members.map(|(node, uuid, rpc_addr)| {
+        let listed = members.map(|KnownMember { node, uuid, rpc_addr, name }| {
             // Peers' certificates are checked against these names until the catalogue arrives.
-            (node, NodeLocation { uuid, rpc_addr, name: self.calls.member_name(node) })
+            (node, NodeLocation { uuid, rpc_addr, name })
         });
         self.replicators.addresses.set_listed(listed);
     }

@@ -82,7 +82,7 @@ impl ReadOnlyMirrorCatalogue {
 
     fn reject_as_read_only<T: Send + 'static>(&self) -> Answering<T> {
         let message = format!("a mirror has no catalogue of its own: {}", self.read_only);
-        let rejection = Rejection { kind: RejectionKind::Foreign, message };
+        let rejection = Rejection::new(RejectionKind::Foreign, message);
         Box::pin(std::future::ready(Err(ControlError::Rejected(rejection))))
     }
 }

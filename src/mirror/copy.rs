@@ -351,7 +351,7 @@ impl PartitionCopier {
     /// Handles a batch that the local partition rejected or failed to store.
     fn handle_append_error(&mut self, here: &PartitionHandle, error: &ProduceError) -> MirrorError {
         match error {
-            ProduceError::Invalid { message } | ProduceError::TooLarge { message } => {
+            ProduceError::Invalid { message } | ProduceError::TooLarge { message, .. } => {
                 MirrorError::Fatal(format!("this node rejects a batch of the source: {message}"))
             }
             error => {

@@ -34,6 +34,7 @@ use parking_lot::{Mutex, MutexGuard};
 use slog::{Logger, info, o, warn};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
@@ -193,6 +194,8 @@ pub(crate) struct TopicMirrorTask {
     pub control: Arc<ReadOnlyMirrorCatalogue>,
     pub progress: Arc<MirrorProgressTracker>,
     pub logger: Logger,
+    /// Whether the task's last run stopped because the source did not list the topic.
+    misses_topic: AtomicBool,
 }
 
 impl TopicMirrorTask {
@@ -209,7 +212,17 @@ impl TopicMirrorTask {
             partitions: Mutex::default(),
         });
         let logger = context.logger.new(o!("actor" => format!("node/mirror/{}", plan.topic)));
-        Self { plan, context, data_dir, partitions, control, progress: copies, logger }
+        let misses_topic = AtomicBool::new(false);
+        Self {
+            plan,
+            context,
+            data_dir,
+            partitions,
+            control,
+            progress: copies,
+            logger,
+            misses_topic,
+        }
     }
 
     /// Starts the mirror task under the root supervisor. After an error that needs an operator, the task is
@@ -237,6 +250,7 @@ impl TopicMirrorTask {
 
     /// Copies all partitions until an error requires an operator's action, and returns the reason.
     async fn run(self: Arc<Self>) -> String {
+        self.misses_topic.store(false, Ordering::Release);
         let known = match self.data_dir.mirror() {
             Ok(known) => known,
             Err(error) => return with_causes(&error),
@@ -310,6 +324,7 @@ impl TopicMirrorTask {
                 if *missed < MISSED_MAX {
                     return Ok(None);
                 }
+                self.misses_topic.store(true, Ordering::Release);
                 Err(self.plan.topic_not_visible())
             }
             Err(GuardedError::Failed(MirrorError::Fatal(reason))) => Err(reason),

@@ -6,16 +6,16 @@ use super::{POLL_INTERVAL, POLL_TIMEOUT, TopicMirrorTask};
 use duramen_supervision::{ActorPath, State, TreeHandle};
 use slog::info;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::time::{sleep, timeout};
 
 /// Watches the copying task at `path`. Never returns.
 pub(super) async fn run(mirror: Arc<TopicMirrorTask>, tree: TreeHandle, path: ActorPath) {
-    let not_visible = mirror.plan.topic_not_visible();
     let mut client = None;
     loop {
         sleep(POLL_INTERVAL).await;
         let is_waiting = match tree.state(&path) {
-            Some(State::Quarantined { reason, .. }) => reason.contains(&not_visible),
+            Some(State::Quarantined { .. }) => mirror.misses_topic.load(Ordering::Acquire),
             _ => false,
         };
         if !is_waiting {

@@ -7,8 +7,7 @@ use arc_swap::ArcSwap;
 use duramen_api::partition::ReadError;
 use duramen_api::tiering::TieringStatus;
 use duramen_metadata::cluster::TopicSettings;
-use duramen_model::released_texts::IN_OBJECT_STORE;
-use duramen_model::{GroupId, Offset, TopicName};
+use duramen_model::{DetailedReason, GroupId, Offset, TopicName};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -75,8 +74,9 @@ impl TieredReplica {
 
     /// Returns the retriable error for records that are in the object store and cannot be read now.
     pub fn retriable_error(reason: &str) -> ReadError {
-        let message = format!("{IN_OBJECT_STORE}, and {reason}");
-        ReadError::Unavailable { message, retry_after: RETRY_AFTER }
+        let message = format!("the partition's old records are in the object store, and {reason}");
+        let detailed_reason = Some(DetailedReason::InObjectStore);
+        ReadError::Unavailable { message, retry_after: RETRY_AFTER, detailed_reason }
     }
 }
 

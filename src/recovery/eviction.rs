@@ -7,7 +7,6 @@ use crate::replicas::partition::SharedReplicaDeps;
 use crate::replicas::{Partitions, files};
 use crate::tree::{NodeError, task};
 use duramen_api::control::{ControlApi, until_catalogue};
-use duramen_model::released_texts::GIVEN_UP;
 use duramen_ops::data_dir::DataDirError;
 use duramen_supervision::Supervisor;
 use futures_util::future::join;
@@ -57,7 +56,7 @@ async fn run(
 
 fn reason() -> String {
     format!(
-        "this node{GIVEN_UP} by `duramen cluster recover`, and must never run on this data directory \
+        "this node was given up as lost by `duramen cluster recover`, and must never run on this data directory \
          again: start it with an empty one to join as a new node; `duramen recover` can still read \
          the old one"
     )

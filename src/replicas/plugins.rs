@@ -8,7 +8,7 @@ use crate::actors::task::{self as task_actor, TaskActor, TaskFutureFactory};
 use crate::tree::task::until_stopped;
 use crate::tree::{CLOSE_GRACE, supervisor};
 use duramen_api::partition::PartitionState;
-use duramen_metadata::access::AUDIT_TOPIC;
+use duramen_model::AUDIT_TOPIC;
 use duramen_ops::settings::{LogSettings, Settings, WhenUnavailable};
 use duramen_supervision::{ActorThread, Exhausted, Order, Strategy, Supervisor, TreeError};
 use futures_util::FutureExt;

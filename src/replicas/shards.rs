@@ -10,8 +10,7 @@ use crate::tree::task::until_stopped;
 use crate::tree::{CLOSE_GRACE, supervisor};
 use duramen_api::observe::ShardReport;
 use duramen_frontends::net::shards::{ShardThreadConnectionStats, ShardThreadPool};
-use duramen_metadata::access::AUDIT_TOPIC;
-use duramen_model::NodeId;
+use duramen_model::{AUDIT_TOPIC, NodeId};
 use duramen_ops::settings::Settings;
 use duramen_ops::telemetry::process::thread_cpu_seconds;
 use duramen_supervision::{

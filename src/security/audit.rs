@@ -4,15 +4,14 @@
 
 use crate::actors::task::blocking;
 use crate::tree::task;
-use duramen_api::append::AppendError;
 use duramen_api::control::ControlApi;
 use duramen_api::partition::ProduceError;
 use duramen_api::topics::TopicError;
 use duramen_frontends::route::{AppendPayload, PartitionRouter, RoutedAppendError};
 use duramen_guards::RetryPolicy;
-use duramen_metadata::access::{AUDIT_TOPIC, AuditEvent, AuditSink, Gate};
+use duramen_metadata::access::{AuditEvent, AuditSink, Gate};
 use duramen_metadata::cluster::{Command, TopicSettings};
-use duramen_model::{Clock, NodeId, Payload, Record, TopicName, with_causes};
+use duramen_model::{AUDIT_TOPIC, Clock, NodeId, Payload, Record, TopicName, with_causes};
 use duramen_ops::audit::{AuditLog, AuditLogTailer, end, last_copied_line, set_copied};
 use duramen_supervision::Supervisor;
 use slog::{Logger, error, warn};
@@ -163,7 +162,7 @@ async fn append_in_parts<F: Future<Output = Result<(), RoutedAppendError>>>(
 }
 
 fn is_too_large(error: &RoutedAppendError) -> bool {
-    matches!(error, RoutedAppendError::Produce(AppendError::Other(ProduceError::TooLarge { .. })))
+    matches!(error, RoutedAppendError::Produce(ProduceError::TooLarge { .. }))
 }
 
 /// Detects a truncated audit log, which ends before the last line that was copied to the topic. Reports the truncation
@@ -227,7 +226,7 @@ mod tests {
         let mut stored = Vec::new();
         let copied = append_in_parts(&records, |part| {
             let outcome: Result<(), RoutedAppendError> = if part.len() > 3 {
-                Err(ProduceError::TooLarge { message: String::new() }.into())
+                Err(ProduceError::too_large(String::new()).into())
             } else {
                 stored.extend(part);
                 Ok(())

@@ -30,7 +30,8 @@ fn a_joining_node_learns_the_names_that_its_peers_certificates_must_have() {
     first.until("it accepts the second node", |first| {
         let request = NodeJoinRequest { node: node.clone(), cluster_id: String::new() };
         let response = block_on(calls.join(first.rpc_addr().to_string(), request));
-        matches!(response, Ok(Answered::Here(_)))
+        let Ok(Answered::Here(joined)) = response else { return false };
+        assert_eq!((joined.members[0].node, &*joined.members[0].name), (NodeId(1), "first"));
+        true
     });
-    assert_eq!(calls.member_name(NodeId(1)), "first");
 }

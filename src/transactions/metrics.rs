@@ -18,6 +18,8 @@ pub struct StuckTransactionMarker {
     pub id: String,
     /// The participant that lacks the marker, for example `partition orders/3`.
     pub participant: String,
+    /// Whether the participant is a partition, and not a group.
+    pub is_partition: bool,
     /// The last error from sending the transaction marker.
     pub error: String,
     /// How long the attempts to write the transaction marker have been failing.

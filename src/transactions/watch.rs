@@ -155,6 +155,7 @@ impl LocalTransactionCoordinators {
             if lasts >= REPORTED_AFTER
                 && let Some((participant, error)) = undelivered.first()
             {
+                let is_partition = matches!(participant, TransactionParticipant::Partition(..));
                 let participant = self.participant_name(participant);
                 let error = error.clone();
                 if logged.take(since + lasts, LOG_INTERVAL) {
@@ -164,6 +165,7 @@ impl LocalTransactionCoordinators {
                 let facts = StuckTransactionMarker {
                     id: one_line(&id).into(),
                     participant,
+                    is_partition,
                     error,
                     failing_for: lasts,
                 };

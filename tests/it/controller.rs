@@ -10,7 +10,7 @@ use duramen::node::controller::spawn_controller;
 use duramen::raft::Membership;
 use duramen::testing::{PATIENCE, TestNode, until_async, until_ok_async};
 use duramen_api::control::{
-    Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
+    Answered, Answering, ControlApi, ControlError, Joined, KnownMember, NodeJoinRequest,
 };
 use duramen_api::leadership::Leadership;
 use duramen_api::partition::PartitionApi;
@@ -88,7 +88,7 @@ struct Directory {
 }
 
 impl FormationHost for Directory {
-    fn meet(&self, _: &[(NodeId, String, String)]) {}
+    fn meet(&self, _: &[KnownMember]) {}
 
     fn cluster(&self) -> Option<(String, NodeId)> {
         self.cluster.lock().unwrap().clone()

@@ -116,7 +116,7 @@ fn plugins_change_records_in_their_order_and_one_rejection_rejects_the_whole_req
     let message = "the plugin b rejects the records: it is bad".into();
     assert_eq!(
         pending.map(|pending| block_on(pending).map(|ack| ack.base_offset.0)),
-        [Ok(0), Err(ProduceError::Invalid { message }), Ok(2)]
+        [Ok(0), Err(ProduceError::RejectedByPlugin { message }), Ok(2)]
     );
     assert_eq!(stored(&node), ["1+b+a", "2+b+a", "4+b+a"]);
     node.stop();

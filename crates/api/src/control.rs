@@ -179,8 +179,17 @@ pub struct Joined {
     pub cluster_id: String,
     /// The id assigned to the node.
     pub node: NodeId,
-    /// The id, UUID and address of each member.
-    pub members: Vec<(NodeId, String, String)>,
+    pub members: Vec<KnownMember>,
+}
+
+/// A member of the cluster that a node has joined.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KnownMember {
+    pub node: NodeId,
+    pub uuid: String,
+    pub rpc_addr: String,
+    /// The name that the member's certificate must have.
+    pub name: String,
 }
 
 /// A node's attempt to join a cluster.
@@ -192,6 +201,8 @@ pub struct Joining {
     pub since: Duration,
     /// The most recent response to a join request.
     pub answer: String,
+    /// Whether the last response was that a member already has this node's name.
+    pub is_name_taken: bool,
 }
 
 /// The reason why the controller did not execute a request.

@@ -1,6 +1,5 @@
 //! Reads and writes by key: the requests that front ends send to a partition, and the versions that clients see.
 
-use super::append::AppendError;
 use super::partition::{Ack, ProduceError, ReadError};
 use duramen_model::{Offset, Record};
 use std::time::Duration;
@@ -117,12 +116,6 @@ pub enum KeyValueRequestError {
 /// The message for a key that cannot be read or written yet because of an open transaction.
 pub const IN_TRANSACTION: &str = "a transaction has written the key, and it or an older one is still open \
                                   (`duramen transaction list` shows them)";
-
-impl From<AppendError> for KeyValueRequestError {
-    fn from(error: AppendError) -> Self {
-        Self::Produce(error.into())
-    }
-}
 
 impl KeyValueRequestError {
     pub(super) fn unsupported() -> Self {

@@ -3,7 +3,7 @@
 //! Front ends call [`PartitionApi`] on a [`Partition`], which hides the partition's actors, mailboxes and files from
 //! them.
 
-use super::append::{AppendError, AppendRequest};
+use super::append::AppendRequest;
 use super::current_topic::{FreshOrStaleTopicMetadata, FreshlyResolvedTopic};
 use super::keys::{KeyValueRequestError, KeyWriteOutcome, KeyWriteRequest};
 pub use super::partition_errors::{ProduceError, ReadError, SequenceFault};
@@ -81,7 +81,7 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     /// transaction. `may_resume` enables the behaviour of [`PartitionApi::propose_resumed`].
     ///
     /// # Errors
-    /// Returns the same errors as `propose_records`. The result may also carry a [`ProduceError::transaction_fault`].
+    /// Returns the same errors as `propose_records`. The result may also be a [`ProduceError::Transaction`].
     fn propose_transactional(
         &self,
         _raw: Bytes,
@@ -91,21 +91,20 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         Err(unsupported())
     }
 
-    /// Proposes any kind of append. It behaves like the `propose_` method that corresponds to `request`, but its error
-    /// type distinguishes more cases. Front ends use this method.
+    /// Proposes any kind of append. It behaves like the `propose_` method that corresponds to `request`. Front ends use
+    /// this method.
     ///
     /// # Errors
     /// Fails in the same cases as `propose_records`.
-    fn propose_append(&self, request: AppendRequest) -> Result<PendingAck, AppendError> {
-        let proposed = match request {
+    fn propose_append(&self, request: AppendRequest) -> Result<PendingAck, ProduceError> {
+        match request {
             AppendRequest::Records(records) => self.propose_records(records),
             AppendRequest::Batches(raw) => self.propose_batches(raw),
             AppendRequest::Resumed(raw) => self.propose_resumed(raw),
             AppendRequest::Transactional { raw, transaction_number: number, may_resume } => {
                 self.propose_transactional(raw, number, may_resume)
             }
-        };
-        proposed.map_err(AppendError::from)
+        }
     }
 
     /// Proposes the marker that commits or aborts a transaction. The acknowledgement arrives once the marker is
@@ -327,33 +326,25 @@ pub struct Ack {
 /// The result of a produce request: an acknowledgement, or an error together with the records that caused the error.
 pub type AckOrFaults = Result<Ack, (ProduceError, Vec<RecordFault>)>;
 
-/// Like [`AckOrFaults`], but with the node's internal error type.
-pub type AppendOutcome = Result<Ack, (AppendError, Vec<RecordFault>)>;
-
 /// The sending half of a [`PendingAck`]. If it is dropped unused, the caller gets "outcome unknown".
 #[derive(Debug)]
-pub struct AckSender(oneshot::Sender<AppendOutcome>);
+pub struct AckSender(oneshot::Sender<AckOrFaults>);
 
 impl AckSender {
     /// Sends the result to the producer. Does nothing if the producer is no longer waiting.
     pub fn send(self, outcome: Result<Ack, ProduceError>) {
-        let _ = self.0.send(outcome.map_err(|error| (error.into(), Vec::new())));
+        let _ = self.0.send(outcome.map_err(|error| (error, Vec::new())));
     }
 
     /// Rejects the request because of the given records.
     pub fn reject(self, error: ProduceError, faults: Vec<RecordFault>) {
-        self.fail(error.into(), faults);
-    }
-
-    /// Like [`AckSender::reject`], but takes the node's internal error type.
-    pub fn fail(self, error: AppendError, faults: Vec<RecordFault>) {
         let _ = self.0.send(Err((error, faults)));
     }
 }
 
 /// A future for the acknowledgement of an append. It is cheap, because it needs no task or timer of its own.
 #[derive(Debug)]
-pub struct PendingAck(oneshot::Receiver<AppendOutcome>, HangWatch);
+pub struct PendingAck(oneshot::Receiver<AckOrFaults>, HangWatch);
 
 impl PendingAck {
     /// Creates a pending acknowledgement and the sender that completes it.
@@ -371,21 +362,11 @@ impl PendingAck {
 
     /// Polls like the `Future` implementation, but also returns the records that caused an error.
     pub fn poll_with_faults(&mut self, cx: &mut Context<'_>) -> Poll<AckOrFaults> {
-        self.poll_outcome(cx).map_err(|(error, faults)| (error.into(), faults))
-    }
-
-    /// Waits for the acknowledgement like the `Future` implementation, but returns the node's internal error type.
-    pub async fn outcome(mut self) -> Result<Ack, AppendError> {
-        std::future::poll_fn(|cx| self.poll_outcome(cx)).await.map_err(|(error, _)| error)
-    }
-
-    /// Like [`PendingAck::poll_with_faults`], but returns the node's internal error type.
-    pub fn poll_outcome(&mut self, cx: &mut Context<'_>) -> Poll<AppendOutcome> {
         self.1.poll_receive(&mut self.0, cx).map(|received| {
             received.unwrap_or_else(|| {
                 let message = "the partition went down before it responded; the records may or \
                                may not be stored: read the log's end before sending them again";
-                Err((ProduceError::Unknown { message: message.into() }.into(), Vec::new()))
+                Err((ProduceError::Unknown { message: message.into() }, Vec::new()))
             })
         })
     }

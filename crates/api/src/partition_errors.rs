@@ -1,7 +1,8 @@
 //! The errors of appends and reads.
 
 use super::partition::LeaderHint;
-use duramen_model::released_texts::{INVALID_TIMESTAMP, has_released_text};
+use super::producers::TransactionFault;
+use duramen_model::released_texts::INVALID_TIMESTAMP;
 use duramen_model::{DetailedReason, Disposition, Offset};
 use std::time::Duration;
 
@@ -17,11 +18,33 @@ pub enum ProduceError {
         /// A description of what is wrong with the request.
         message: String,
     },
+    /// A record's timestamp is outside the limits of its topic; nothing was stored.
+    #[error("{message}")]
+    InvalidTimestamp {
+        /// A message that states the timestamp and the limit that it violates.
+        message: String,
+    },
+    /// The batch conflicts with its producer's transaction; nothing was stored.
+    #[error("{message}")]
+    Transaction {
+        /// A message that names the producer and says what it should do.
+        message: String,
+        /// The kind of conflict.
+        fault: TransactionFault,
+    },
+    /// A plugin rejected the records; nothing was stored.
+    #[error("{message}")]
+    RejectedByPlugin {
+        /// A message that names the plugin and gives its reason.
+        message: String,
+    },
     /// The request is over a limit; nothing was stored.
     #[error("{message}")]
     TooLarge {
         /// A message that names the limit.
         message: String,
+        /// Set if a single record is over the limit, so that splitting the request would not help.
+        detailed_reason: Option<DetailedReason>,
     },
     /// Too many requests or bytes are in progress; nothing was stored.
     #[error("{message}")]
@@ -70,6 +93,8 @@ pub enum ProduceError {
     Denied {
         /// A message that names the caller and the missing permission.
         message: String,
+        /// Tells a missing permission from a denial that no ACL would lift.
+        detailed_reason: Option<DetailedReason>,
     },
     /// A batch of an idempotent producer is out of sequence; nothing was stored by this request.
     #[error("{message}")]
@@ -110,12 +135,25 @@ pub enum SequenceFault {
 impl ProduceError {
     /// Creates the error for a record whose timestamp is outside the limits of its topic.
     pub fn invalid_timestamp(reason: &str) -> Self {
-        Self::Invalid { message: format!("{INVALID_TIMESTAMP}{reason}") }
+        Self::InvalidTimestamp { message: format!("{INVALID_TIMESTAMP}{reason}") }
     }
 
-    /// Returns whether this error was created by `invalid_timestamp`.
-    pub fn is_invalid_timestamp(&self) -> bool {
-        matches!(self, Self::Invalid { message } if has_released_text(message, DetailedReason::InvalidTimestamp))
+    /// Creates the error for a request that is over a limit as a whole.
+    pub fn too_large(message: String) -> Self {
+        Self::TooLarge { message, detailed_reason: None }
+    }
+
+    /// Returns the specific cause, if clients need to tell it from others with the same status code.
+    pub fn detailed_reason(&self) -> Option<DetailedReason> {
+        match self {
+            Self::InvalidTimestamp { .. } => Some(DetailedReason::InvalidTimestamp),
+            Self::Transaction { fault, .. } => Some(fault.detailed_reason()),
+            Self::RejectedByPlugin { .. } => Some(DetailedReason::Plugin),
+            Self::TooLarge { detailed_reason, .. } | Self::Denied { detailed_reason, .. } => {
+                *detailed_reason
+            }
+            _ => None,
+        }
     }
 
     /// Returns `true` if no part of the request was or will be stored.
@@ -170,6 +208,8 @@ pub enum ReadError {
         message: String,
         /// The delay before the caller should retry.
         retry_after: Duration,
+        /// Set if only the object store is unavailable.
+        detailed_reason: Option<DetailedReason>,
     },
     /// This node has no replica of the partition.
     #[error("{message}")]
@@ -186,6 +226,11 @@ pub enum ReadError {
 }
 
 impl ReadError {
+    /// Creates the error for a partition that cannot be read now.
+    pub fn unavailable(message: String, retry_after: Duration) -> Self {
+        Self::Unavailable { message, retry_after, detailed_reason: None }
+    }
+
     /// Returns who must handle the error. This is always the caller, because the partition has already handled its own
     /// failures.
     #[must_use]

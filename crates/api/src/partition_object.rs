@@ -1,6 +1,6 @@
 //! [`Partition`], a type-erased wrapper around any implementation of [`PartitionApi`].
 
-use super::append::{AppendError, AppendRequest};
+use super::append::AppendRequest;
 use super::current_topic::{FreshOrStaleTopicMetadata, FreshlyResolvedTopic};
 use super::keys::{KeyValueRequestError, KeyWriteOutcome, KeyWriteRequest};
 use super::partition::{
@@ -107,7 +107,7 @@ forward_methods! {
         fn propose_transactional(
             &self, raw: Bytes, number: Option<u32>, may_resume: bool
         ) -> Result<PendingAck, ProduceError>;
-        fn propose_append(&self, request: AppendRequest) -> Result<PendingAck, AppendError>;
+        fn propose_append(&self, request: AppendRequest) -> Result<PendingAck, ProduceError>;
         fn propose_marker(&self, marker: Marker) -> Result<PendingAck, ProduceError>;
         fn has_open_transaction(&self, producer_id: i64, epoch: i16) -> bool;
         fn open_transactions(&self) -> Vec<OpenTransaction>;

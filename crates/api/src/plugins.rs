@@ -1,6 +1,5 @@
 //! The API through which operators list and call the plugins of a node.
 
-use duramen_model::released_texts::THE_PLUGIN;
 use futures_util::future::BoxFuture;
 use std::fmt;
 
@@ -49,7 +48,7 @@ pub enum PluginError {
     #[error("this node has no plugin {0:?}: declare it in plugins.programs or plugins.servers")]
     Unknown(String),
     /// The plugin is not running, is too slow, or returned an error.
-    #[error("{THE_PLUGIN}{name} failed: {reason}")]
+    #[error("the plugin {name} failed: {reason}")]
     Failed {
         /// The name of the plugin that failed.
         name: String,

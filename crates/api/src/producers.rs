@@ -32,16 +32,7 @@ pub enum TransactionFault {
 }
 
 impl TransactionFault {
-    /// Returns the prefix of the error message. Released versions recognise the error by this prefix.
-    pub(crate) const fn prefix(self) -> &'static str {
-        match self {
-            Self::NotEnlisted => released_texts::NOT_ENLISTED,
-            Self::Ended => released_texts::TRANSACTION_ENDED,
-            Self::Conflict => released_texts::TRANSACTION_CONFLICT,
-        }
-    }
-
-    const fn detailed_reason(self) -> DetailedReason {
+    pub(super) const fn detailed_reason(self) -> DetailedReason {
         match self {
             Self::NotEnlisted => DetailedReason::NotEnlisted,
             Self::Ended => DetailedReason::TransactionEnded,
@@ -51,18 +42,12 @@ impl TransactionFault {
 
     /// Creates the error that is returned to the producer.
     pub fn error(self, reason: &str) -> ProduceError {
-        ProduceError::Invalid { message: format!("{}{reason}", self.prefix()) }
-    }
-}
-
-impl ProduceError {
-    /// Returns the kind of transaction conflict, if this error was created by [`TransactionFault::error`].
-    pub fn transaction_fault(&self) -> Option<TransactionFault> {
-        use TransactionFault::{Conflict, Ended, NotEnlisted};
-        let Self::Invalid { message } = self else { return None };
-        [NotEnlisted, Ended, Conflict]
-            .into_iter()
-            .find(|fault| released_texts::has_released_text(message, fault.detailed_reason()))
+        let prefix = match self {
+            Self::NotEnlisted => released_texts::NOT_ENLISTED,
+            Self::Ended => released_texts::TRANSACTION_ENDED,
+            Self::Conflict => released_texts::TRANSACTION_CONFLICT,
+        };
+        ProduceError::Transaction { message: format!("{prefix}{reason}"), fault: self }
     }
 }
 

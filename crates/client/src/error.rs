@@ -4,7 +4,7 @@ use crate::wire::convert::leader_keys;
 use crate::wire::pb::duramen::v1 as pb;
 use crate::wire::tls_rejection::TlsRejection;
 use duramen_guards::{Classify, ErrorClass};
-use duramen_model::{DetailedReason, Disposition, released_texts};
+use duramen_model::{DetailedReason, Disposition};
 use std::error::Error;
 use std::fmt;
 use std::time::Duration;
@@ -67,6 +67,8 @@ pub struct Refusal {
     pub code: Code,
     /// The human-readable reason.
     pub message: String,
+    /// The specific cause, for errors that programs need to tell from others with the same code.
+    pub detailed_reason: Option<DetailedReason>,
     /// The delay after which a retry may succeed, if the node gave one.
     pub retry_after: Option<Duration>,
     /// Whether it is certain that nothing of the request was or will be stored. If false, the outcome is unknown.
@@ -95,10 +97,21 @@ impl LeaderHint {
 }
 
 impl Refusal {
-    /// Returns whether the node refused the request for this reason. This works both for nodes that send a reason code,
-    /// and for older nodes, which state the reason only in the error message.
+    /// Creates the error for a request that has had no effect, without a detailed reason, a delay or a leader.
+    pub fn new(code: Code, message: impl Into<String>) -> Self {
+        Self {
+            code,
+            message: message.into(),
+            detailed_reason: None,
+            retry_after: None,
+            definite: true,
+            leader: None,
+        }
+    }
+
+    /// Returns whether the node refused the request for this reason.
     pub fn has_reason(&self, reason: DetailedReason) -> bool {
-        released_texts::indicates(&self.message, reason)
+        self.detailed_reason == Some(reason)
     }
 
     /// Returns whether the node has rejected the call's access token.
@@ -176,14 +189,10 @@ impl ClientError {
             ),
             |definite_flag| definite_flag == "true",
         );
-        // `Refusal` is public API and has no field for the detailed reason, so the reason is encoded in its message.
-        let reason =
+        let detailed_reason =
             word(DetailedReason::METADATA_KEY).and_then(|code| DetailedReason::from_code(code));
-        let message = match reason {
-            Some(reason) => released_texts::mark(status.message(), reason),
-            None => status.message().to_owned(),
-        };
-        Self::Refused(Refusal { code: status.code(), message, retry_after, definite, leader })
+        let refusal = Refusal::new(status.code(), status.message());
+        Self::Refused(Refusal { detailed_reason, retry_after, definite, leader, ..refusal })
     }
 
     /// Like [`ClientError::of`], for the status that ends an open stream.
@@ -239,6 +248,12 @@ impl ClientError {
     /// Whether a node refused the request for this reason.
     pub fn has_reason(&self, reason: DetailedReason) -> bool {
         matches!(self, Self::Refused(refusal) if refusal.has_reason(reason))
+    }
+
+    /// Whether the deadline passed while a node was refusing the request for this reason.
+    pub fn has_expired_with_reason(&self, reason: DetailedReason) -> bool {
+        let Self::Deadline { source: Some(last), .. } = self else { return false };
+        last.downcast_ref::<Self>().is_some_and(|last| last.has_reason(reason))
     }
 
     /// Whether the requested offset does not exist.
@@ -298,7 +313,7 @@ mod tests {
     use std::collections::HashMap;
     use tonic_types::ErrorDetails;
 
-    const RELEASED_MESSAGE: &str =
+    const MESSAGE: &str =
         "the partition's old records are in the object store, and it does not answer";
 
     fn unavailable(message: &str, detailed_reason: Option<&str>) -> ClientError {
@@ -309,9 +324,8 @@ mod tests {
     }
 
     #[test]
-    fn an_older_nodes_status_is_recognised_by_its_text() {
-        assert!(unavailable(RELEASED_MESSAGE, None).waits_for_store());
-        assert!(!unavailable("the partition is being recovered", None).waits_for_store());
+    fn a_status_is_not_recognised_by_its_text() {
+        assert!(!unavailable(MESSAGE, None).waits_for_store());
     }
 
     #[test]
@@ -321,10 +335,10 @@ mod tests {
     }
 
     #[test]
-    fn neither_a_known_nor_an_unknown_code_changes_a_released_message() {
-        let expected = unavailable(RELEASED_MESSAGE, None).to_string();
+    fn neither_a_known_nor_an_unknown_code_changes_the_message() {
+        let expected = unavailable(MESSAGE, None).to_string();
         for code in ["IN_OBJECT_STORE", "OF_A_LATER_RELEASE"] {
-            assert_eq!(unavailable(RELEASED_MESSAGE, Some(code)).to_string(), expected);
+            assert_eq!(unavailable(MESSAGE, Some(code)).to_string(), expected);
         }
     }
 }

@@ -45,7 +45,7 @@ pub struct FetchOptions {
 pub struct FetchFilter {
     /// Whether to include transaction markers and the records of open and aborted transactions.
     pub is_uncommitted: bool,
-    /// If not empty, the node may omit records with other keys. Older nodes ignore this filter.
+    /// If not empty, the node may omit records with other keys.
     pub keys: Vec<Bytes>,
     /// Whether the key filter also keeps records whose key may be in Confluent's wire format.
     pub has_encoded_keys: bool,
@@ -189,9 +189,7 @@ pub(super) async fn locate(
     let pb::FetchResponse { base_offset, high_watermark, topic_id, remaining_count, .. } =
         response.into_inner();
     let end = Offset(high_watermark);
-    // An older node ignores `count_before`, so the earlier bound may be the better one.
-    let offset = earlier.map_or(base_offset, |earlier| earlier.offset.0.min(base_offset));
-    Ok(ResolvedStartOffset { offset: Offset(offset), end, topic_id, remaining_count })
+    Ok(ResolvedStartOffset { offset: Offset(base_offset), end, topic_id, remaining_count })
 }
 
 impl Chunk {

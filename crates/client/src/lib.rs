@@ -199,7 +199,7 @@ impl Client {
     }
 
     /// Makes the connected node relay further requests to the cluster member with this id. Only a few methods are
-    /// relayed, and nodes of earlier releases serve the request themselves instead.
+    /// relayed.
     #[must_use]
     pub fn through(mut self, member: u32) -> Self {
         self.relay_to = Some(member);

@@ -4,7 +4,7 @@ use super::{Client, ClientError, LeaderHint, Refusal, Target};
 use crate::wire::convert::durability_from_wire;
 use crate::wire::pb::duramen::v1 as pb;
 use bytes::Bytes;
-use duramen_model::{Durability, Offset, Timestamp};
+use duramen_model::{Durability, Offset, Timestamp, released_texts};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
@@ -47,6 +47,10 @@ impl Answer {
             let retry_after = u64::from(error.retry_after_ms);
             let refusal = Refusal {
                 code: Code::from(error.code),
+                detailed_reason: released_texts::detailed_reason(
+                    error.detailed_reason.as_deref(),
+                    &error.message,
+                ),
                 message: error.message,
                 retry_after: (retry_after > 0).then(|| Duration::from_millis(retry_after)),
                 definite: error.definite,

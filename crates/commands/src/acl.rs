@@ -8,11 +8,10 @@ use duramen_client::wire::pb::duramen::v1::change_access_request::Change;
 use duramen_client::wire::pb::duramen::v1::{
     AccessState, ChangeAccessRequest, GetAccessRequest, TestAccessRequest, TestAccessResponse,
 };
-use duramen_metadata::access::{
-    CANNOT_FORWARD, Effect, Membership, OPEN_TO_ALL, Policy, ROLE_PREFIX, Rule,
-};
+use duramen_metadata::access::{Effect, Membership, Policy, ROLE_PREFIX, Rule};
 use duramen_model::DetailedReason;
 use duramen_model::escape::one_line;
+use duramen_model::released_texts::status::{CANNOT_FORWARD, OPEN_TO_ALL};
 use futures_util::future::join_all;
 use std::fmt::Write;
 use std::path::PathBuf;

@@ -112,28 +112,17 @@ impl ClusterAlerts {
     /// to. That node's reply is skipped, because its alerts are already in `self.alerts`.
     fn add(
         &mut self,
-        entry: Option<u32>,
+        entry: u32,
         replies: Vec<(ClusterMemberEndpoint, ClusterMemberQueryResult<AlertsResponse>)>,
     ) {
         for (ClusterMemberEndpoint { id, name, rpc_addr }, reply) in replies {
             let node = NodeNameAndAddress { id, name, rpc_addr };
             match reply {
-                _ if entry == Some(id) => self.node = Some(node),
-                ClusterMemberQueryResult::Response(AlertsResponse { alerts }) => {
-                    // If the connected node runs an earlier release, it does not report its id. In that
-                    // case, recognise its reply by comparing the alerts with those that it has already returned.
-                    let is_entry = entry.is_none()
-                        && self.node.is_none()
-                        && !alerts.is_empty()
-                        && alerts.iter().map(identity).eq(self.alerts.iter().map(identity));
-                    if is_entry {
-                        self.node = Some(node);
-                    } else {
-                        self.other_nodes.push(NodeAlerts { node, alerts });
-                    }
+                _ if entry == id => self.node = Some(node),
+                Ok(AlertsResponse { alerts }) => {
+                    self.other_nodes.push(NodeAlerts { node, alerts });
                 }
-                ClusterMemberQueryResult::Failed(error)
-                | ClusterMemberQueryResult::NotQueried(error) => {
+                Err(error) => {
                     self.unreachable.push(UnreachableNode { node, error });
                 }
             }
@@ -178,11 +167,6 @@ impl NodeNameAndAddress {
     }
 }
 
-/// Returns the fields that identify an alert, which do not change while the alert is active.
-fn identity(alert: &Alert) -> (&str, &str, i64) {
-    (&alert.kind, &alert.subject, alert.since_ms)
-}
-
 fn paragraph(alert: &Alert, node: Option<&NodeNameAndAddress>) -> String {
     let time = |ms| Timestamp(ms).rfc3339();
     let mut text = format!("{}: {}\n", one_line(&alert.kind), one_line(&alert.sentence));
@@ -212,34 +196,32 @@ mod tests {
 
     /// Builds the alerts of a three-node cluster. Node 1, to which the command is connected, has a warning. Node 2 has
     /// an alert of severity `page`, and node 3 is down.
-    fn cluster(entry: Option<u32>) -> ClusterAlerts {
+    fn cluster() -> ClusterAlerts {
         let member =
             |id| ClusterMemberEndpoint { id, name: format!("m{id}"), rpc_addr: format!("h:{id}") };
-        let response = |alerts| ClusterMemberQueryResult::Response(AlertsResponse { alerts });
+        let response = |alerts| Ok(AlertsResponse { alerts });
         let own = vec![alert("node_lost", "warning")];
         let mut cluster = ClusterAlerts { alerts: own.clone(), ..ClusterAlerts::default() };
         let replies = vec![
             (member(1), response(own)),
             (member(2), response(vec![alert("disk_full", "page")])),
-            (member(3), ClusterMemberQueryResult::Failed("refused".into())),
+            (member(3), Err("refused".into())),
         ];
-        cluster.add(entry, replies);
+        cluster.add(1, replies);
         cluster
     }
 
     #[test]
     fn text_begins_with_the_page_of_another_node_and_ends_with_the_missing_node() {
-        for entry in [Some(1), None] {
-            let text = cluster(entry).as_text();
-            assert!(text.starts_with("disk_full: \n  raised by m2 (node 2, h:2)\n"), "{text}");
-            assert_eq!(text.matches("node_lost").count(), 1, "{text}");
-            assert!(text.ends_with("of m3 (node 3, h:3) are not known: refused\n"), "{text}");
-        }
+        let text = cluster().as_text();
+        assert!(text.starts_with("disk_full: \n  raised by m2 (node 2, h:2)\n"), "{text}");
+        assert_eq!(text.matches("node_lost").count(), 1, "{text}");
+        assert!(text.ends_with("of m3 (node 3, h:3) are not known: refused\n"), "{text}");
     }
 
     #[test]
     fn the_json_field_alerts_has_only_those_of_the_node_that_was_asked() {
-        let json = serde_json::to_value(cluster(Some(1))).unwrap();
+        let json = serde_json::to_value(cluster()).unwrap();
         assert_eq!(json["alerts"], serde_json::json!([alert("node_lost", "warning")]));
         assert_eq!(json["other_nodes"][0]["alerts"][0]["kind"], "disk_full");
         assert_eq!(json["unreachable"][0]["name"], "m3");

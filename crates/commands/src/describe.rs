@@ -138,9 +138,7 @@ fn as_table(description: &DescribeResponse, names: &NodeNamesById) -> String {
     }
     let mut text = format!(
         "topic {} on node {} (duramen {})\n\n",
-        description.topic,
-        crate::support::names::name_or_id(&description.node_name, &description.node_id),
-        description.version
+        description.topic, description.node_name, description.version
     );
     for row in &rows {
         let mut line = String::new();

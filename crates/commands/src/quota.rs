@@ -1,14 +1,13 @@
 //! `duramen quota`: manages the limits on bytes per second, for users and for copies of replicas.
 
+use crate::Failure;
 use crate::support::admin::ClusterCommonArgs;
 use crate::support::table::{align, dash};
-use crate::{Failure, FailureClass};
 use clap::{ArgGroup, Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::DetailedReason;
 use duramen_model::escape::one_line;
 use duramen_ops::settings::ByteSize;
-use tonic::Code;
 
 /// Arguments of `duramen quota`.
 #[derive(Debug, Args)]
@@ -123,17 +122,7 @@ pub fn run(args: QuotaArgs) -> Result<(), Failure> {
 
 fn set_copy_rate(rate: u64, common: &ClusterCommonArgs) -> Result<(), Failure> {
     let request = pb::SetQuotaRequest { copy_bytes_per_second: Some(rate), ..Default::default() };
-    let is_supported =
-        common.request_blocking(async |admin| match admin.set_quota(request).await {
-            // An older node ignores the rate, and so finds the request empty.
-            Err(error) if error.code() == Some(Code::InvalidArgument) => Ok(false),
-            outcome => outcome.map(|_| true),
-        })?;
-    if !is_supported {
-        let error = "this node cannot store a quota for copies".to_owned();
-        return Err(Failure::new(FailureClass::Unavailable, error)
-            .advice("upgrade all nodes, then run `duramen cluster finish-upgrade`"));
-    }
+    common.request_blocking(async |admin| admin.set_quota(request).await)?;
     let rate = (rate > 0).then_some(rate);
     let json = serde_json::json!({ "copy_bytes_per_second": rate });
     common.output_format.print(&json, |_| copy_sentence(rate))

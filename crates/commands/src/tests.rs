@@ -141,10 +141,7 @@ fn every_refusal_says_what_to_type_next() {
         (Code::Unavailable, 75),
         (Code::Unimplemented, 69),
     ] {
-        let message = "no".into();
-        let retry_after = None;
-        let leader = None;
-        let refusal = Refusal { code, message, retry_after, definite: true, leader };
+        let refusal = Refusal::new(code, "no");
         let failure = admin_failure(ClientError::Refused(refusal));
         assert_eq!(failure.class.code(), class, "{code:?}");
         assert!(failure.advice.is_some_and(|advice| advice.contains("duramen")), "{code:?}");

@@ -6,7 +6,7 @@ use crate::net::quota::{ClientQuotaEnforcer, QuotaViolation};
 use crate::peers::forward::ProduceForwarder;
 use crate::refusal::Refusal;
 use bytes::Bytes;
-use duramen_api::append::{AppendError, AppendRequest};
+use duramen_api::append::AppendRequest;
 use duramen_api::current_topic::{
     FreshlyResolvedTopic, LinearizableReadTopic, partition_by_id, read_while_confirming,
 };
@@ -62,13 +62,7 @@ pub enum RoutedAppendError {
     Topic(#[from] TopicError),
     /// The partition rejects the request.
     #[error(transparent)]
-    Produce(#[from] AppendError),
-}
-
-impl From<ProduceError> for RoutedAppendError {
-    fn from(error: ProduceError) -> Self {
-        Self::Produce(error.into())
-    }
+    Produce(#[from] ProduceError),
 }
 
 /// The error of a read that cannot be served.
@@ -193,7 +187,7 @@ impl PartitionRouter {
                 if there.nodes.is_empty() && self.topics.topic_id(topic, partition) == 0 =>
             {
                 let message = format!("{topic}/{partition} is being created: retry the request");
-                Err(ReadError::Unavailable { message, retry_after: RETRY_AFTER }.into())
+                Err(ReadError::unavailable(message, RETRY_AFTER).into())
             }
             LocalOrRemotePartition::Elsewhere(there) => {
                 Err(ReadError::Elsewhere { message: there.sentence() }.into())
@@ -284,10 +278,7 @@ fn request(
 /// # Errors
 /// Fails if the leader is unreachable, the replica is too far behind, or a transaction stays open.
 async fn catch_up(partition: &Partition, time: Duration) -> Result<(), ReadError> {
-    let unavailable = |message: &str| ReadError::Unavailable {
-        message: message.into(),
-        retry_after: RETRY_AFTER,
-    };
+    let unavailable = |message: &str| ReadError::unavailable(message.into(), RETRY_AFTER);
     let mut index = None;
     let caught_up = async {
         let wanted = *index.insert(partition.read_index().await?);

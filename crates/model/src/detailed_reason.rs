@@ -3,8 +3,8 @@
 /// Declares [`DetailedReason`] with the code of each variant.
 macro_rules! detailed_reasons {
     ($($(#[$doc:meta])* $variant:ident = $code:literal,)+) => {
-        /// The specific cause of an error. gRPC responses carry it in the metadata of `google.rpc.ErrorInfo`. It
-        /// supplements that message's `reason` field, whose values are often too coarse but must stay stable.
+        /// The specific cause of an error. A call's status carries it in the metadata of `google.rpc.ErrorInfo`, and
+        /// the error of a `Produce` stream in a field. It supplements `reason`, whose values are often too coarse.
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         #[non_exhaustive]
         pub enum DetailedReason {
@@ -74,6 +74,8 @@ detailed_reasons! {
     ShardUnavailable = "SHARD_UNAVAILABLE",
     /// The calling node was given up by a recovery.
     NodeGivenUp = "NODE_GIVEN_UP",
+    /// A node cannot join, because a member with another data directory has its name.
+    NodeNameTaken = "NODE_NAME_TAKEN",
     /// The node has not been able to fetch the key of the client's token from the identity provider.
     ProviderKey = "PROVIDER_KEY",
 }

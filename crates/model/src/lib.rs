@@ -40,7 +40,7 @@ pub use peer::{
 pub use record::{Header, Payload, Record};
 pub use text::{decode_text, lines_of, text_of};
 pub use throttle::LogThrottle;
-pub use topic::{FIRST_TOPIC, TopicName, TopicNameError};
+pub use topic::{AUDIT_TOPIC, FIRST_TOPIC, TopicName, TopicNameError};
 pub use units::{format_duration, format_size};
 pub use unsyncable::{offers_no_directory_sync, sync_all, sync_data};
 

@@ -9,6 +9,9 @@ const NAME_BYTES_MAX: usize = 249;
 
 /// The topic that every node has from its first start.
 pub const FIRST_TOPIC: &str = "log";
+/// The topic that holds the audit logs of all nodes. Only nodes write to it, and it cannot be deleted while access
+/// control is on.
+pub const AUDIT_TOPIC: &str = "_audit";
 
 /// A validated topic name: 1 to 249 of the characters `A-Z a-z 0-9 . _ -`, and neither `.` nor `..`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]

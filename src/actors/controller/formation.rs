@@ -4,14 +4,16 @@
 
 use super::change::Control;
 use crate::actors::handle::PartitionHandle;
-use duramen_api::control::{Answered, ControlApi, ControlError, Joined, Joining, NodeJoinRequest};
+use duramen_api::control::{
+    Answered, ControlApi, ControlError, Joined, Joining, KnownMember, NodeJoinRequest,
+};
 use duramen_api::presence::{Presence, Seen};
 use duramen_guards::Backoff;
 use duramen_metadata::cluster::{
     Catalogue, Command, DAMAGED_LABEL, NodeReport, NodeState, SLOW_DISK_LABEL,
 };
 use duramen_metadata::coverage_point;
-use duramen_model::{Clock, Disposition, LogThrottle, NodeId, ReplicaId};
+use duramen_model::{Clock, DetailedReason, Disposition, LogThrottle, NodeId, ReplicaId};
 use slog::{Logger, info, warn};
 use std::fmt;
 use std::sync::Arc;
@@ -38,7 +40,7 @@ pub trait FormationHost: Send + Sync + fmt::Debug {
     fn set_cluster(&self, cluster_id: &str, node: NodeId) -> Result<(), String>;
 
     /// Stores the members' addresses from the response to the join request.
-    fn meet(&self, members: &[(NodeId, String, String)]);
+    fn meet(&self, members: &[KnownMember]);
 
     /// Starts this node's replica of the controller's Raft group, or returns the replica if it is already running. A
     /// replica with existing files resumes from them, regardless of `formation`.
@@ -239,16 +241,18 @@ impl ClusterFormationTask {
         let mut presence = self.control.parts().presence.watch();
         let since = self.clock.monotonic();
         let mut last_response = "none yet".to_owned();
+        let mut is_name_taken = false;
         let mut waiting_since = None;
         loop {
             presence.mark_unchanged();
             let candidates = self.candidates();
-            let joining = |last_response: &str| Joining {
+            let joining = |last_response: &str, is_name_taken| Joining {
                 asks: candidates.clone(),
                 since,
                 answer: last_response.into(),
+                is_name_taken,
             };
-            self.control.set_join_state(Some(joining(&last_response)));
+            self.control.set_join_state(Some(joining(&last_response, is_name_taken)));
             let mut waits_for = "a member of a cluster: gossip shows none yet".to_owned();
             if let Some(missing) = self.founders_missing() {
                 if missing.is_empty() {
@@ -269,12 +273,14 @@ impl ClusterFormationTask {
                         return Some(joined);
                     }
                     Err(error) => {
+                        is_name_taken = matches!(&error, ControlError::Rejected(rejection)
+                            if rejection.detailed_reason == Some(DetailedReason::NodeNameTaken));
                         last_response = format!("{addr}: {error}");
                         waits_for.clone_from(&last_response);
                     }
                 }
             }
-            self.control.set_join_state(Some(joining(&last_response)));
+            self.control.set_join_state(Some(joining(&last_response, is_name_taken)));
             self.log_waiting(&waits_for);
             tokio::select! {
                 _ = presence.changed() => {}
@@ -303,7 +309,6 @@ impl ClusterFormationTask {
 
     /// Returns the founder that should join before this node, so that node ids follow the order of the list of
     /// founders. This node waits for that founder for a limited time, after which the result is `None`.
-    /// Founders that run earlier releases do not wait, which only affects the ids.
     fn earlier_founder(&self, waiting_since: &mut Option<Duration>) -> Option<String> {
         let FormationOptions { founders, me, .. } = &self.options;
         let position = founders.iter().position(|name| *name == me.name)?;
@@ -341,20 +346,21 @@ impl ClusterFormationTask {
         addrs
     }
 
-    async fn request_join(&self, mut addr: String) -> Result<Joined, String> {
+    async fn request_join(&self, mut addr: String) -> Result<Joined, ControlError> {
+        let unknown = |message: &str| ControlError::Unknown { message: message.into() };
         for _ in 0..HOPS_MAX {
             // The cluster id is empty, because a node sends join requests only while it belongs to no cluster.
             let request =
                 NodeJoinRequest { node: self.options.me.clone(), cluster_id: String::new() };
             let call = self.control.parts().calls.join(addr, request);
             match tokio::time::timeout(self.options.call_max, call).await {
-                Err(_) => return Err("it does not respond".into()),
-                Ok(Err(error)) => return Err(error.to_string()),
+                Err(_) => return Err(unknown("it does not respond")),
+                Ok(Err(error)) => return Err(error),
                 Ok(Ok(Answered::Here(joined))) => return Ok(joined),
                 Ok(Ok(Answered::AskAt(elsewhere))) => addr = elsewhere,
             }
         }
-        Err("the controller's leader is changing".into())
+        Err(unknown("the controller's leader is changing"))
     }
 
     async fn keep_registered(&mut self) -> ClusterFormationError {

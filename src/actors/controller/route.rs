@@ -4,7 +4,9 @@ use super::change::{Control, RETRY_DELAY_MAX, acl_count, unavailable};
 use super::follow::ITEM_BYTES;
 use crate::actors::task::blocking_if_large;
 use bytes::Bytes;
-use duramen_api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
+use duramen_api::control::{
+    Answered, ControlApi, ControlError, Joined, KnownMember, NodeJoinRequest,
+};
 use duramen_client::wire::notes::two_replicas_warning;
 use duramen_metadata::cluster::options::ControllerRecord;
 use duramen_metadata::cluster::{
@@ -249,25 +251,25 @@ impl Control {
         }
         let catalogue = self.catalogue();
         if !request.cluster_id.is_empty() && request.cluster_id != catalogue.cluster_id {
-            return Err(ControlError::Rejected(Rejection {
-                kind: RejectionKind::Foreign,
-                message: format!(
+            return Err(ControlError::Rejected(Rejection::new(
+                RejectionKind::Foreign,
+                format!(
                     "the node's directory belongs to another cluster ({}), this one is {}: give it the \
                      --join addresses of its own cluster, or an empty --data-dir",
                     request.cluster_id, catalogue.cluster_id
                 ),
-            }));
+            )));
         }
         // The catalogue cannot enforce this limit, because it must accept the same commands as in earlier releases.
         let members = catalogue.nodes.values().filter(|node| node.state != NodeState::Removed);
         if members.filter(|node| node.uuid != request.node.uuid).count() >= CLUSTER_NODES_MAX {
-            return Err(ControlError::Rejected(Rejection {
-                kind: RejectionKind::NotNow,
-                message: format!(
+            return Err(ControlError::Rejected(Rejection::new(
+                RejectionKind::NotNow,
+                format!(
                     "the cluster already has the maximum of {CLUSTER_NODES_MAX} nodes: make room \
                      with `duramen node leave NODE`"
                 ),
-            }));
+            )));
         }
         let _permit = self.admit()?;
         let register = vec![Command::Register(request.node)];
@@ -283,8 +285,12 @@ impl Control {
     fn join_response(&self, node: NodeId) -> Joined {
         let catalogue = self.catalogue();
         let members = catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
-        let members =
-            members.map(|(id, node)| (*id, node.uuid.clone(), node.rpc_addr.clone())).collect();
-        Joined { cluster_id: catalogue.cluster_id.clone(), node, members }
+        let members = members.map(|(id, node)| KnownMember {
+            node: *id,
+            uuid: node.uuid.clone(),
+            rpc_addr: node.rpc_addr.clone(),
+            name: node.name.clone(),
+        });
+        Joined { cluster_id: catalogue.cluster_id.clone(), node, members: members.collect() }
     }
 }

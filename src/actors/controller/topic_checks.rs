@@ -44,6 +44,6 @@ impl Control {
             "{name} differs from the topic {other} only in case, which the node's file system \
              ignores: choose another name"
         );
-        Err(Rejection { kind: RejectionKind::Invalid, message })
+        Err(Rejection::new(RejectionKind::Invalid, message))
     }
 }

@@ -3,8 +3,8 @@
 use crate::log::batch::{self, BatchError, BatchLimits, HEADERS_MAX, ValidBatches};
 use bytes::Bytes;
 use duramen_api::partition::ProduceError;
-use duramen_model::Record;
 use duramen_model::released_texts::RECORD_LIMIT;
+use duramen_model::{DetailedReason, Record};
 
 /// Validates the records, and returns an upper bound on their encoded size in a batch.
 pub(super) fn check_records(
@@ -72,10 +72,13 @@ pub(crate) fn invalid(error: BatchError) -> ProduceError {
         _ => error.to_string(),
     };
     match error {
+        BatchError::RecordTooLarge { .. } => ProduceError::TooLarge {
+            message,
+            detailed_reason: Some(DetailedReason::RecordTooLarge),
+        },
         BatchError::BatchTooLarge { .. }
-        | BatchError::RecordTooLarge { .. }
         | BatchError::DecompressedTooLarge { .. }
-        | BatchError::SnappyBlockTooLarge { .. } => ProduceError::TooLarge { message },
+        | BatchError::SnappyBlockTooLarge { .. } => ProduceError::too_large(message),
         _ => ProduceError::Invalid { message },
     }
 }

@@ -29,7 +29,7 @@ use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use check::{check_batches, check_records, check_request};
 use decode::decode;
-use duramen_api::append::{AppendError, AppendRequest};
+use duramen_api::append::AppendRequest;
 use duramen_api::current_topic::{FreshOrStaleTopicMetadata, FreshlyResolvedTopic};
 use duramen_api::keys::{KeyValueRequestError, KeyWriteOutcome, KeyWriteRequest};
 use duramen_api::partition::{
@@ -147,7 +147,7 @@ impl PartitionHandle {
     pub fn copy_batches(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {
         let bytes = raw.len();
         let whole = batch::receive(raw, &BatchLimits::STORED).map_err(invalid)?;
-        Ok(self.propose(ProposalBody::Copied(whole), bytes)?)
+        self.propose(ProposalBody::Copied(whole), bytes)
     }
 
     /// Like [`PartitionApi::propose_records`], but takes one large record and compresses it with Zstd.
@@ -160,7 +160,7 @@ impl PartitionHandle {
         builder.push(record).map_err(invalid)?;
         let batch = builder.finish().expect("it holds a record");
         let bytes = batch.len_bytes();
-        Ok(self.propose(ProposalBody::Batches(batch), bytes)?)
+        self.propose(ProposalBody::Batches(batch), bytes)
     }
 
     /// Routes all later appends through this plugin queue. A partition gets at most one.
@@ -196,7 +196,7 @@ impl PartitionHandle {
         &self.inner.published
     }
 
-    fn propose_decoded(&self, mut records: Vec<Record>) -> Result<PendingAck, AppendError> {
+    fn propose_decoded(&self, mut records: Vec<Record>) -> Result<PendingAck, ProduceError> {
         let bytes = self.prepare_records(&mut records)?;
         self.propose(ProposalBody::Records(records), bytes)
     }
@@ -214,7 +214,7 @@ impl PartitionHandle {
         &self,
         raw: Bytes,
         as_body: fn(ValidBatches) -> ProposalBody,
-    ) -> Result<PendingAck, AppendError> {
+    ) -> Result<PendingAck, ProduceError> {
         let batches = check_batches(&self.inner.limits, raw)?;
         let bytes = batches.len_bytes();
         self.propose(as_body(batches), bytes)
@@ -224,7 +224,7 @@ impl PartitionHandle {
         &self,
         body: ProposalBody,
         bytes: usize,
-    ) -> Result<PendingAck, AppendError> {
+    ) -> Result<PendingAck, ProduceError> {
         let inner = &*self.inner;
         self.check_writable()?;
         if let Some(plugins) = inner.plugins.get()
@@ -253,7 +253,7 @@ impl PartitionHandle {
         body: ProposalBody,
         bytes: usize,
         position: Option<ProposalPosition>,
-    ) -> Result<PendingAck, AppendError> {
+    ) -> Result<PendingAck, ProduceError> {
         let body = self.apply_record_rules(body)?;
         let mut permit = self.admit(bytes)?;
         if let ProposalBody::Records(records) = &body {
@@ -285,7 +285,6 @@ impl PartitionHandle {
                 (check_request(&self.inner.limits, bytes).map(|()| bytes), all.bytes().clone())
             }
         };
-        let bytes = bytes.map_err(AppendError::from);
         match bytes
             .and_then(|bytes| Ok((self.apply_record_rules(body)?, bytes, self.admit(bytes)?)))
         {
@@ -293,12 +292,14 @@ impl PartitionHandle {
                 self.send_proposal(Propose { body, bytes, answer: reply, permit, position: None })
             }
             Err(error) => {
-                let released = ProduceError::from(error.clone());
-                let is_invalid = matches!(released, ProduceError::Invalid { .. });
+                let is_invalid = matches!(
+                    error,
+                    ProduceError::Invalid { .. } | ProduceError::InvalidTimestamp { .. }
+                );
                 let faults =
                     if is_invalid { self.find_invalid_records(&raw, true) } else { Vec::new() };
-                reply.fail(error, faults);
-                Err(released)
+                reply.reject(error.clone(), faults);
+                Err(error)
             }
         }
     }
@@ -369,7 +370,7 @@ impl PartitionHandle {
 
 #[deny(clippy::missing_trait_methods)]
 impl PartitionApi for PartitionHandle {
-    fn propose_append(&self, request: AppendRequest) -> Result<PendingAck, AppendError> {
+    fn propose_append(&self, request: AppendRequest) -> Result<PendingAck, ProduceError> {
         self.check_memory(|| match &request {
             AppendRequest::Records(records) => records.iter().map(Record::len_bytes).sum(),
             AppendRequest::Batches(raw)
@@ -387,7 +388,7 @@ impl PartitionApi for PartitionHandle {
     }
 
     fn propose_records(&self, records: Vec<Record>) -> Result<PendingAck, ProduceError> {
-        Ok(self.propose_append(AppendRequest::Records(records))?)
+        self.propose_append(AppendRequest::Records(records))
     }
 
     fn propose_in_term(
@@ -399,15 +400,15 @@ impl PartitionApi for PartitionHandle {
         let bytes = self.prepare_records(&mut records)?;
         self.check_writable()?;
         let position = ProposalPosition { term, base_offset };
-        Ok(self.propose_to_raft(ProposalBody::Records(records), bytes, Some(position))?)
+        self.propose_to_raft(ProposalBody::Records(records), bytes, Some(position))
     }
 
     fn propose_batches(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {
-        Ok(self.propose_append(AppendRequest::Batches(raw))?)
+        self.propose_append(AppendRequest::Batches(raw))
     }
 
     fn propose_resumed(&self, raw: Bytes) -> Result<PendingAck, ProduceError> {
-        Ok(self.propose_append(AppendRequest::Resumed(raw))?)
+        self.propose_append(AppendRequest::Resumed(raw))
     }
 
     fn propose_transactional(
@@ -416,11 +417,11 @@ impl PartitionApi for PartitionHandle {
         number: Option<u32>,
         may_resume: bool,
     ) -> Result<PendingAck, ProduceError> {
-        Ok(self.propose_append(AppendRequest::Transactional {
+        self.propose_append(AppendRequest::Transactional {
             raw,
             transaction_number: number,
             may_resume,
-        })?)
+        })
     }
 
     fn propose_marker(&self, marker: Marker) -> Result<PendingAck, ProduceError> {
@@ -556,7 +557,7 @@ impl PartitionApi for PartitionHandle {
         if self.inner.published.leads_alone() {
             return Ok(self.high_watermark());
         }
-        let unavailable = |message| ReadError::Unavailable { message, retry_after: RETRY_AFTER };
+        let unavailable = |message| ReadError::unavailable(message, RETRY_AFTER);
         let (reply, response) = oneshot::channel();
         let thread = self.inner.raft.watch_thread();
         self.inner

@@ -22,14 +22,14 @@ impl PartitionHandle {
     pub(crate) fn view(&self) -> Result<Arc<LogView>, ReadError> {
         let published = &self.inner.published;
         let view = if published.is_bounded() { published.view() } else { None };
-        view.ok_or_else(|| ReadError::Unavailable {
-            message: match &*self.inner.published.phase() {
+        view.ok_or_else(|| {
+            let message = match &*self.inner.published.phase() {
                 Phase::Down { reason } | Phase::Unopened { reason } => {
                     format!("the partition cannot be read: {reason}")
                 }
                 _ => "the partition is being recovered".into(),
-            },
-            retry_after: RETRY_AFTER,
+            };
+            ReadError::unavailable(message, RETRY_AFTER)
         })
     }
 
@@ -104,7 +104,7 @@ impl PartitionHandle {
             tokio::time::sleep(STALLED_READ_WAIT).await;
             if published.readers().is_left_behind() {
                 let message = "this node's disk has stalled: read from another node".into();
-                return ReadError::Unavailable { message, retry_after: RETRY_AFTER };
+                return ReadError::unavailable(message, RETRY_AFTER);
             }
         }
     }
@@ -131,15 +131,15 @@ impl PartitionHandle {
             LogError::OffsetOutOfRange { offset, start, .. } => {
                 ReadError::OutOfRange { offset, start, end: self.high_watermark() }
             }
-            LogError::Corrupt { .. } if self.expects_hand_over() => ReadError::Unavailable {
-                message: format!("{message}; an intact replica takes over, if there is one"),
-                retry_after: RETRY_AFTER,
-            },
+            LogError::Corrupt { .. } if self.expects_hand_over() => ReadError::unavailable(
+                format!("{message}; an intact replica takes over, if there is one"),
+                RETRY_AFTER,
+            ),
             LogError::Corrupt { .. } | LogError::Undecodable { .. } => {
                 ReadError::Corrupt { message }
             }
             _ if error.is_stale_read() || error.is_out_of_files() => {
-                ReadError::Unavailable { message, retry_after: RETRY_AFTER }
+                ReadError::unavailable(message, RETRY_AFTER)
             }
             _ => ReadError::Io { message },
         }

@@ -8,7 +8,6 @@ use crate::log::batch::{
 };
 use crate::partition::table::Placement;
 use bytes::Bytes;
-use duramen_api::append::AppendError;
 use duramen_api::partition::{FaultKind, ProduceError, RECORD_FAULTS_MAX, RecordFault};
 use duramen_metadata::cluster::RecordRules;
 use duramen_model::{Offset, Record, Timestamp};
@@ -36,7 +35,7 @@ impl PartitionHandle {
     pub(super) fn apply_record_rules(
         &self,
         body: ProposalBody,
-    ) -> Result<ProposalBody, AppendError> {
+    ) -> Result<ProposalBody, ProduceError> {
         let Some(rules) = self.rules() else { return Ok(body) };
         if let Some(placement) = self.placement() {
             check_placement(placement, &body)?;
@@ -108,12 +107,12 @@ fn apply(
     body: ProposalBody,
     limits: BatchLimits,
     now: Timestamp,
-) -> Result<ProposalBody, AppendError> {
+) -> Result<ProposalBody, ProduceError> {
     match body {
         ProposalBody::Records(records) => {
             check_size(rules, records.iter().map(encoded_bytes_max))?;
             if let Some(shape) = records.iter().map(RecordShape::of).find(|it| !fits(rules, *it)) {
-                return Err(record_shape_error(rules, shape).into());
+                return Err(record_shape_error(rules, shape));
             }
             if rules.is_append_time {
                 let batches = into_batches(records, limits, now).map_err(invalid)?;
@@ -130,7 +129,7 @@ fn apply(
         }
         ProposalBody::Transactional(..) if rules.value_bytes.is_some() => {
             let message = "a topic with record_bytes has no transactions: produce without one";
-            Err(ProduceError::Invalid { message: message.into() }.into())
+            Err(ProduceError::Invalid { message: message.into() })
         }
         ProposalBody::Transactional(batch, claim) => to_batches(rules, batch, limits, now)
             .map(|batch| ProposalBody::Transactional(batch, claim)),
@@ -143,13 +142,13 @@ fn to_batches(
     batches: ValidBatches,
     limits: BatchLimits,
     now: Timestamp,
-) -> Result<ValidBatches, AppendError> {
+) -> Result<ValidBatches, ProduceError> {
     check_size(rules, batches.batches().map(|(header, _)| header.length_bytes))?;
     if (rules.needs_key || rules.value_bytes.is_some())
         && let Some(shape) =
             batches.find_misshapen(&limits, &|shape| fits(rules, shape)).map_err(invalid)?
     {
-        return Err(record_shape_error(rules, shape).into());
+        return Err(record_shape_error(rules, shape));
     }
     if rules.is_append_time {
         return Ok(batches.with_append_time(now));
@@ -269,7 +268,7 @@ fn check_size(
         "a batch of {bytes} bytes is too large for this topic, whose max.message.bytes is {max}; \
          send smaller batches (`duramen produce --batch-bytes`)"
     );
-    Err(ProduceError::TooLarge { message })
+    Err(ProduceError::too_large(message))
 }
 
 /// If a timestamp is too far from `now`, returns the direction ("before" or "after") and the limit that it exceeds.
@@ -283,13 +282,13 @@ fn exceeded_limit(
     max.filter(|max| time != NO_TIMESTAMP && time.0.abs_diff(now.0) > *max).map(|max| (side, max))
 }
 
-fn check_time(rules: &RecordRules, time: Timestamp, now: Timestamp) -> Result<(), AppendError> {
+fn check_time(rules: &RecordRules, time: Timestamp, now: Timestamp) -> Result<(), ProduceError> {
     let Some((side, max)) = exceeded_limit(rules, time, now) else { return Ok(()) };
     let reason = format!(
         "{time} is more than {max} ms {side} the node's time {now} (the topic's \
          message.timestamp.{side}.max.ms); give milliseconds since 1970, and check the clocks"
     );
-    Err(AppendError::InvalidTimestamp { reason })
+    Err(ProduceError::invalid_timestamp(&reason))
 }
 
 fn into_batches(

@@ -132,5 +132,5 @@ impl PartitionHandle {
 /// would make consumers reset their offsets.
 pub(super) fn log_reset_error() -> ReadError {
     let message = "the replica is replacing its records with its leader's".into();
-    ReadError::Unavailable { message, retry_after: RETRY_AFTER }
+    ReadError::unavailable(message, RETRY_AFTER)
 }

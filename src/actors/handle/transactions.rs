@@ -5,7 +5,6 @@ use super::{PartitionHandle, RETRY_AFTER};
 use crate::actors::raft::{BatchTransactionInfo, ListProducers, ProposalBody};
 use crate::log::batch::validate_transactional;
 use bytes::Bytes;
-use duramen_api::append::AppendError;
 use duramen_api::partition::{PartitionApi, PendingAck, ProduceError, ReadError};
 use duramen_api::producers::{Marker, OpenTransaction, ProducerState};
 use tokio::sync::oneshot;
@@ -15,13 +14,13 @@ impl PartitionHandle {
         &self,
         raw: Bytes,
         claim: BatchTransactionInfo,
-    ) -> Result<PendingAck, AppendError> {
+    ) -> Result<PendingAck, ProduceError> {
         check_request(&self.inner.limits, raw.len())?;
         let batch = validate_transactional(raw, &self.inner.limits).map_err(invalid)?;
         if batch.batch_count() > 1 {
             let message =
                 "a transactional batch goes alone in its request: send one request for each";
-            return Err(ProduceError::Invalid { message: message.into() }.into());
+            return Err(ProduceError::Invalid { message: message.into() });
         }
         let bytes = batch.len_bytes();
         self.propose(ProposalBody::Transactional(batch, claim), bytes)
@@ -36,7 +35,7 @@ impl PartitionHandle {
                 ),
             })?;
         let bytes = batch.len_bytes();
-        Ok(self.propose(ProposalBody::Marker(batch), bytes)?)
+        self.propose(ProposalBody::Marker(batch), bytes)
     }
 
     pub(crate) fn is_open(&self, producer_id: i64, epoch: i16) -> bool {
@@ -60,7 +59,7 @@ impl PartitionHandle {
 
     pub(super) async fn list_producers(&self) -> Result<Vec<ProducerState>, ReadError> {
         self.readable()?;
-        let unavailable = |message| ReadError::Unavailable { message, retry_after: RETRY_AFTER };
+        let unavailable = |message| ReadError::unavailable(message, RETRY_AFTER);
         let (response_tx, response_rx) = oneshot::channel();
         let thread = self.inner.raft.watch_thread();
         let sent = self.inner.raft.tell(ListProducers { answer: response_tx });

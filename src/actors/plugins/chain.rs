@@ -88,7 +88,7 @@ impl Chain {
             let message = format!(
                 "a topic with plugins takes at most {RECORDS_MAX} records in a request; send smaller batches"
             );
-            return Err(ProduceError::TooLarge { message });
+            return Err(ProduceError::too_large(message));
         }
         let decoded = batch::records(batches.bytes().clone(), self.limits);
         let records: Result<_, _> = decoded.map(|item| item.map(|(_, record)| record)).collect();
@@ -118,7 +118,7 @@ impl Chain {
                 Ok(PluginDecision::Changed(changed)) => (*records, is_changed) = (changed, true),
                 Ok(PluginDecision::Rejected(reason)) => {
                     let message = format!("{THE_PLUGIN}{name} rejects the records: {reason}");
-                    return Err(ProduceError::Invalid { message });
+                    return Err(ProduceError::RejectedByPlugin { message });
                 }
                 Err(_) if self.skips => {}
                 Err(error) => {

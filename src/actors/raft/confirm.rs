@@ -49,7 +49,7 @@ impl RaftActor {
             return;
         }
         if self.is_alone() {
-            return rejected.into_iter().for_each(|(reply, error)| reply.fail(error, Vec::new()));
+            return rejected.into_iter().for_each(|(reply, error)| reply.send(Err(error)));
         }
         let term = self.plan.published.leads();
         let (reply, confirmed) = oneshot::channel();
@@ -60,7 +60,7 @@ impl RaftActor {
             for (reply, error) in rejected {
                 let message = "no majority has confirmed this leader; nothing was stored".into();
                 let unconfirmed = ProduceError::NotLeader { message, leader: None };
-                reply.fail(if is_confirmed { error } else { unconfirmed.into() }, Vec::new());
+                reply.send(Err(if is_confirmed { error } else { unconfirmed }));
             }
         }));
     }

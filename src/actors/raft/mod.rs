@@ -503,7 +503,7 @@ impl RaftActor {
         let AppendRejection { reason, needed_bytes } = refusal;
         let refused = match needed_bytes {
             Some(_) => ProduceError::DiskFull { message: reason.clone() },
-            None => ProduceError::TooLarge { message: reason.clone() },
+            None => ProduceError::too_large(reason.clone()),
         };
         let in_flight = if self.is_alone() {
             refused.clone()

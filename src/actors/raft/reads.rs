@@ -99,7 +99,7 @@ fn reject_read(reply: ReadIndexSender, reason: &str) {
     let message = format!(
         "{reason}; retry when a majority is available (a read of records also works without --consistency linearizable, and one of keys with --stale)"
     );
-    let _ = reply.send(Err(ReadError::Unavailable { message, retry_after: RETRY_AFTER }));
+    let _ = reply.send(Err(ReadError::unavailable(message, RETRY_AFTER)));
 }
 
 #[cfg(test)]

@@ -38,10 +38,6 @@ pub fn backup_failure(error: BackupError) -> Failure {
             (FailureClass::Io, DAMAGE_ADVICE)
         }
         BackupError::Newer { .. } => (FailureClass::Config, "use the version that made the backup"),
-        BackupError::OldNode { .. } => (
-            FailureClass::Unavailable,
-            "upgrade all nodes, then run `duramen cluster finish-upgrade`",
-        ),
         BackupError::Interrupted { .. } => {
             (FailureClass::Temporary, "try again; `duramen cluster health` lists the problems")
         }

@@ -10,10 +10,9 @@ use duramen::backup::{
 use duramen_api::schemas;
 use duramen_commands::support::stdout;
 use duramen_commands::{Failure, FailureClass};
-use duramen_metadata::access::AUDIT_TOPIC;
 use duramen_metadata::cluster::UNLIMITED;
 use duramen_model::escape::one_line;
-use duramen_model::{FIRST_TOPIC, Timestamp, TopicName, format_size};
+use duramen_model::{AUDIT_TOPIC, FIRST_TOPIC, Timestamp, TopicName, format_size};
 use duramen_services::groups;
 use duramen_store::Store;
 use serde_json::json;

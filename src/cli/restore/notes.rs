@@ -6,8 +6,7 @@ use duramen::backup::kafka::{KafkaBackupKind, SCHEMAS_TOPIC};
 use duramen::backup::{self, Manifest};
 use duramen_client::wire::notes::two_replicas_warning;
 use duramen_commands::{Failure, FailureClass};
-use duramen_metadata::access::AUDIT_TOPIC;
-use duramen_model::{Timestamp, TopicName};
+use duramen_model::{AUDIT_TOPIC, Timestamp, TopicName};
 use duramen_store::Store;
 
 /// Warns if there is an unfinished backup that is more recent than `newest`, the newest complete backup.

@@ -184,7 +184,7 @@ pub(super) fn explain_remote_partition(
 
 /// Explains a node that has not joined a cluster yet.
 pub(super) fn joining(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
-    let Joining { asks, since, answer: response } = facts.joining.as_ref()?;
+    let Joining { asks, since, answer: response, is_name_taken } = facts.joining.as_ref()?;
     let (attempts, advice) = match &asks[..] {
         [] => (
             "it knows no node that it could contact".to_owned(),
@@ -192,8 +192,8 @@ pub(super) fn joining(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
              here by TCP and UDP"
                 .to_owned(),
         ),
-        // The catalogue rejects a name in the same words whether or not its owner is already being replaced.
-        [first, ..] if response.contains("`duramen node replace ") => (
+        // The catalogue rejects a name in the same way whether or not its owner is already being replaced.
+        [first, ..] if *is_name_taken => (
             format!("it is contacting {}", asks.join(", ")),
             format!(
                 "if you have already run `duramen node replace`, the name becomes free when the \

@@ -52,12 +52,13 @@ pub(super) fn explain_open_transaction(
 pub(super) fn explain_undelivered_markers(
     facts: &NodeDiagnosticSnapshot,
 ) -> impl Iterator<Item = Explanation> {
-    facts.cluster.stuck_markers.iter().take(LISTED_PER_KIND_MAX).map(|StuckTransactionMarker { id, participant, error, failing_for: lasts }| {
-        let advice = if participant.starts_with("partition ") {
-format!("duramen explain {participant}")
-} else {
-"duramen cluster health".into()
-};
+    facts.cluster.stuck_markers.iter().take(LISTED_PER_KIND_MAX).map(|marker| {
+        let StuckTransactionMarker { id, participant, error, failing_for: lasts, .. } = marker;
+        let advice = if marker.is_partition {
+            format!("duramen explain {participant}")
+        } else {
+            "duramen cluster health".into()
+        };
         Explanation {
             sentence: format!(
                 "the transaction of \"{id}\" cannot end: its marker is not stored in {participant}: {error}"

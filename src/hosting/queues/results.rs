@@ -8,7 +8,6 @@
 use super::failures::{ConsecutiveAppendFailures, JobResultAppendFailures};
 use crate::hosting::hosts::PerPartitionServiceActors;
 use crate::log::batch::BatchBuilder;
-use duramen_api::append::AppendError;
 use duramen_api::control::ControlApi;
 use duramen_api::partition::{PendingAck, ProduceError, SequenceFault};
 use duramen_api::queue::TimeOrderedUniqueId;
@@ -82,23 +81,22 @@ impl JobResultAppendError {
     fn is_invalid_timestamp(&self) -> bool {
         matches!(
             self,
-            Self::Append(RoutedAppendError::Produce(AppendError::InvalidTimestamp { .. }))
+            Self::Append(RoutedAppendError::Produce(ProduceError::InvalidTimestamp { .. }))
         )
     }
 
     /// Returns the rejection to report to the queue shard, or `None` if the append can be retried unchanged.
     fn cause(&self) -> Option<JobResultRejectionCause> {
-        use ProduceError::{Denied, Invalid, Sequence, TooLarge};
+        use ProduceError::{Denied, Invalid, RejectedByPlugin, Sequence, TooLarge, Transaction};
         match self {
             Self::TopicDeleted => Some(JobResultRejectionCause::Deleted),
             Self::TooLarge => Some(JobResultRejectionCause::Rejected),
-            Self::Append(RoutedAppendError::Produce(AppendError::Transaction { .. })) => {
-                Some(JobResultRejectionCause::Rejected)
-            }
-            Self::Append(RoutedAppendError::Produce(AppendError::Other(error))) => match error {
-                Denied { .. } | Invalid { .. } | TooLarge { .. } => {
-                    Some(JobResultRejectionCause::Rejected)
-                }
+            Self::Append(RoutedAppendError::Produce(error)) => match error {
+                Denied { .. }
+                | Invalid { .. }
+                | RejectedByPlugin { .. }
+                | TooLarge { .. }
+                | Transaction { .. } => Some(JobResultRejectionCause::Rejected),
                 Sequence { fault: SequenceFault::Fenced, .. } => {
                     Some(JobResultRejectionCause::Fenced)
                 }
@@ -272,14 +270,14 @@ impl JobResultAppender {
         let mut pending = Vec::new();
         for outgoing in next {
             match self.begin(&topic, outgoing) {
-                Ok(ack) => pending.push(timeout(RESPONSE_TIMEOUT, ack.outcome())),
+                Ok(ack) => pending.push(timeout(RESPONSE_TIMEOUT, ack)),
                 Err(error) if pending.is_empty() => return Err(error),
                 Err(_) => break,
             }
         }
         let mut stored = 0;
         for response in join_all(pending).await {
-            match response.unwrap_or(Err(AppendError::Other(ProduceError::Deadline))) {
+            match response.unwrap_or(Err(ProduceError::Deadline)) {
                 Ok(_) => stored += 1,
                 Err(error) if stored == 0 => return Err(RoutedAppendError::from(error).into()),
                 Err(_) => break,

@@ -18,7 +18,6 @@ use crate::log::producers::{
     PartitionTransactionsSnapshot, ProducerTable, ProducerTransactionState, Verdict,
 };
 use crate::log::{EntryPayload, Placed};
-use duramen_api::append::AppendError;
 use duramen_api::partition::{ProduceError, SequenceFault};
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{Offset, RaftIndex, Timestamp};
@@ -67,7 +66,7 @@ pub(crate) enum BatchAdmissionDecision {
     /// The marker's transaction has already ended in this partition. The marker is acknowledged but not stored, so that
     /// it cannot end the producer's next transaction.
     Superseded,
-    Refused(AppendError),
+    Refused(ProduceError),
 }
 
 #[derive(Debug, Default)]
@@ -384,7 +383,7 @@ fn rejection_for(batch: &BatchFacts, verdict: Verdict) -> BatchAdmissionDecision
             ),
         ),
     };
-    BatchAdmissionDecision::Refused(ProduceError::Sequence { message, fault }.into())
+    BatchAdmissionDecision::Refused(ProduceError::Sequence { message, fault })
 }
 
 #[cfg(test)]

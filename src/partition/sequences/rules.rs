@@ -2,7 +2,6 @@
 
 use crate::log::batch::{BatchFacts, BatchKind, ProducerBatch};
 use crate::log::producers::ProducerTransactionState;
-use duramen_api::append::AppendError;
 use duramen_api::partition::ProduceError;
 use duramen_api::producers::TransactionFault;
 use duramen_metadata::injected::{InjectedBug, is_injected};
@@ -25,7 +24,7 @@ pub(super) fn admit(
     number: Option<u32>,
     state: ProducerTransactionState,
     (open, aborted): (usize, usize),
-) -> Result<(), AppendError> {
+) -> Result<(), ProduceError> {
     let BatchFacts { producer_id: id, epoch, .. } = batch.facts;
     if batch.kind == BatchKind::Plain {
         // Only the coordinator may raise a transactional producer's epoch. Otherwise any client could fence that
@@ -34,7 +33,7 @@ pub(super) fn admit(
             let reason = format!(
                 "producer {id} uses transactions, and the batch is in none; send it inside one"
             );
-            return Err(AppendError::Transaction { fault: TransactionFault::Conflict, reason });
+            return Err(TransactionFault::Conflict.error(&reason));
         }
         return Ok(());
     }
@@ -47,34 +46,34 @@ pub(super) fn admit(
             let reason = format!(
                 "the batch of producer {id} came after the marker; send it in a new transaction"
             );
-            Err(AppendError::Transaction { fault: TransactionFault::Ended, reason })
+            Err(TransactionFault::Ended.error(&reason))
         }
         (_, Some(open_epoch)) if open_epoch == epoch => Ok(()),
         (None, _) => {
             let reason = format!(
                 "producer {id} has nothing open here in epoch {epoch}; send the batch again"
             );
-            Err(AppendError::Transaction { fault: TransactionFault::NotEnlisted, reason })
+            Err(TransactionFault::NotEnlisted.error(&reason))
         }
         (Some(_), Some(other)) => {
             let reason = format!(
                 "one of producer {id} from epoch {other} is still open; see `duramen transaction list`"
             );
-            Err(AppendError::Transaction { fault: TransactionFault::Conflict, reason })
+            Err(TransactionFault::Conflict.error(&reason))
         }
         (Some(_), None) if open >= OPEN_MAX || aborted >= ABORTED_MAX => {
             let message = format!(
                 "the partition has {open} open transactions (at most {OPEN_MAX}) and {aborted} aborted ones \
                  (at most {ABORTED_MAX}); nothing was stored: end the oldest, which `duramen transaction list` shows"
             );
-            Err(ProduceError::Overloaded { message, retry_after: RETRY_AFTER }.into())
+            Err(ProduceError::Overloaded { message, retry_after: RETRY_AFTER })
         }
         (Some(_), None) => Ok(()),
     }
 }
 
-pub(super) fn too_many_producers() -> AppendError {
+pub(super) fn too_many_producers() -> ProduceError {
     let message = "the leader has no memory for another producer; nothing was stored: retry, reuse \
                    producers, or raise node.memory_bytes";
-    ProduceError::Overloaded { message: message.into(), retry_after: RETRY_AFTER }.into()
+    ProduceError::Overloaded { message: message.into(), retry_after: RETRY_AFTER }
 }

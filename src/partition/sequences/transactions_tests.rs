@@ -3,6 +3,7 @@
 use super::tests::store;
 use super::*;
 use crate::log::batch::{BatchBuilder, Marker, ValidBatches};
+use duramen_api::partition::ProduceError;
 use duramen_api::producers::TransactionFault::{self, Conflict, Ended, NotEnlisted};
 use duramen_model::{Chance, Record};
 
@@ -45,7 +46,7 @@ impl SimulatedPartitionLeader {
 
     fn fault(&mut self, batch: ValidBatches, number: Option<u32>) -> Option<TransactionFault> {
         match self.propose(batch, number) {
-            BatchAdmissionDecision::Refused(AppendError::Transaction { fault, .. }) => Some(fault),
+            BatchAdmissionDecision::Refused(ProduceError::Transaction { fault, .. }) => Some(fault),
             _ => None,
         }
     }
@@ -111,11 +112,7 @@ fn a_marker_fences_earlier_epochs_and_is_never_fenced() {
         leader.propose(marker(7, 4, 1, false), None);
         leader.commit_if(commits);
         let fenced = leader.propose(records(7, 3, 1), Some(2));
-        let BatchAdmissionDecision::Refused(AppendError::Other(ProduceError::Sequence {
-            fault,
-            ..
-        })) = fenced
-        else {
+        let BatchAdmissionDecision::Refused(ProduceError::Sequence { fault, .. }) = fenced else {
             panic!("{fenced:?}")
         };
         assert_eq!(fault, SequenceFault::Fenced);
@@ -164,10 +161,7 @@ fn at_the_limits_no_transaction_opens_but_open_ones_go_on() {
     let idle = ProducerTransactionState::default();
     for counts in [(rules::OPEN_MAX, 0), (0, rules::ABORTED_MAX)] {
         let refused = rules::admit(&batch, Some(1), idle, counts);
-        assert!(
-            matches!(refused, Err(AppendError::Other(ProduceError::Overloaded { .. }))),
-            "{refused:?}"
-        );
+        assert!(matches!(refused, Err(ProduceError::Overloaded { .. })), "{refused:?}");
         assert_eq!(rules::admit(&batch, Some(1), idle.after(&batch), counts), Ok(()));
     }
 }

@@ -80,7 +80,6 @@ impl Scene {
             for listed in root.groups().list().await.unwrap() {
                 let mut described = root.groups().describe(&listed.group).await.unwrap();
                 described.members.iter_mut().for_each(|member| member.silent_ms = 0);
-                described.troubles.clear();
                 described.findings.clear();
                 described.oldest_unread_ms = None;
                 let partitions = described.partitions.iter_mut();

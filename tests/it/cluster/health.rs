@@ -3,7 +3,7 @@
 use crate::harness::binary::run;
 use duramen::log::disk::sim::SimDisk;
 use duramen::testing::{Cluster, block_on, until};
-use duramen_client::wire::notes::add_notes;
+use duramen_client::wire::notes::notes;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::{Command, NodeReport, PROTOCOL};
 use duramen_model::NodeId;
@@ -39,7 +39,7 @@ fn too_few_nodes_are_a_note_and_can_be_waited_for() {
 }
 
 #[test]
-fn mixed_versions_are_a_note_also_in_the_status_of_a_released_node() {
+fn mixed_versions_are_a_note() {
     simulate(|| {
         let node = |name: &str, version: &str| pb::NodeStatus {
             name: name.into(),
@@ -47,17 +47,9 @@ fn mixed_versions_are_a_note_also_in_the_status_of_a_released_node() {
             state: "active".into(),
             ..Default::default()
         };
-        for other in [None, Some("node 3 is not there".to_owned())] {
-            let mixed = "the nodes run different versions: 1.0, 2.0".to_owned();
-            let mut status = pb::ClusterStatus {
-                nodes: vec![node("a", "1.0"), node("b", "2.0"), node("c", "1.0")],
-                troubles: other.iter().cloned().chain([mixed]).collect(),
-                ..Default::default()
-            };
-            add_notes(&mut status);
-            assert_eq!(status.notes, ["the nodes run different versions: 1.0 (a, c), 2.0 (b)"]);
-            assert_eq!((status.healthy, status.troubles), (other.is_none(), Vec::from_iter(other)));
-        }
+        let nodes = vec![node("a", "1.0"), node("b", "2.0"), node("c", "1.0")];
+        let status = pb::ClusterStatus { nodes, ..Default::default() };
+        assert_eq!(notes(&status), ["the nodes run different versions: 1.0 (a, c), 2.0 (b)"]);
     });
 }
 

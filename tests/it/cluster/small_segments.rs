@@ -32,7 +32,7 @@ fn requests_that_fit_are_stored_together_with_one_that_does_not() {
             .collect();
         for (number, pending) in pending.into_iter().enumerate() {
             match block_on(pending) {
-                Err(ProduceError::TooLarge { message }) if number == 12 => {
+                Err(ProduceError::TooLarge { message, .. }) if number == 12 => {
                     assert!(message.contains("segment_bytes_max"), "{message}");
                 }
                 other => assert!(other.is_ok() && number != 12, "request {number}: {other:?}"),

@@ -149,7 +149,7 @@ async fn a_refusal_of_the_leader_comes_back_in_its_own_words() {
             ProduceError::Overloaded { message: message.clone(), retry_after },
             Code::ResourceExhausted,
         ),
-        (ProduceError::TooLarge { message: message.clone() }, Code::InvalidArgument),
+        (ProduceError::too_large(message.clone()), Code::InvalidArgument),
         (ProduceError::ReadOnly { message: message.clone() }, Code::FailedPrecondition),
         (ProduceError::Stopped { message: message.clone() }, Code::Unavailable),
         (ProduceError::DiskFull { message: message.clone() }, Code::ResourceExhausted),

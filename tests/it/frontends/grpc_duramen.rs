@@ -102,7 +102,7 @@ async fn a_unary_produce_is_refused_by_the_calls_status_with_a_time_to_retry() {
     let retry_after = Duration::from_millis(40);
     let cases = [
         (ProduceError::Invalid { message: "crc".into() }, Code::InvalidArgument, None),
-        (ProduceError::TooLarge { message: "8 MiB".into() }, Code::InvalidArgument, None),
+        (ProduceError::too_large("8 MiB".into()), Code::InvalidArgument, None),
         (
             ProduceError::Overloaded { message: "full".into(), retry_after },
             Code::ResourceExhausted,
@@ -293,7 +293,7 @@ async fn a_log_that_cannot_be_read_yet_is_unavailable_and_not_empty() {
     let server = Server::start().await;
     let retry_after = Duration::from_millis(100);
     let message = "the partition is being recovered".to_owned();
-    server.partition.is_unreadable(ReadError::Unavailable { message, retry_after });
+    server.partition.is_unreadable(ReadError::unavailable(message, retry_after));
     let mut client = server.duramen().await;
     let mut proglog = server.proglog().await;
     let asked = duramen_client::wire::pb::log::v1::ConsumeRequest { offset: 0 };

@@ -131,7 +131,7 @@ async fn refusals_say_whether_and_when_to_try_again() {
         ),
         (ProduceError::Quarantined { message: message() }, 503, "quarantined", None),
         (ProduceError::Stopped { message: message() }, 503, "stopped", None),
-        (ProduceError::TooLarge { message: message() }, 413, "too_large", None),
+        (ProduceError::too_large(message()), 413, "too_large", None),
         (ProduceError::Invalid { message: message() }, 400, "invalid", None),
         (ProduceError::DiskFull { message: message() }, 507, "disk_full", None),
         (ProduceError::ReadOnly { message: message() }, 403, "read_only", None),
@@ -185,7 +185,7 @@ async fn a_log_that_cannot_be_read_yet_is_unavailable_and_not_empty() {
     let server = HttpServer::start().await;
     let retry_after = Duration::from_millis(100);
     let message = "the partition is being recovered".to_owned();
-    server.partition.is_unreadable(ReadError::Unavailable { message, retry_after });
+    server.partition.is_unreadable(ReadError::unavailable(message, retry_after));
     for query in ["", "?offset=7", "?time=7", "?wait_ms=20000"] {
         let answer = server.send("GET", &format!("{RECORDS}{query}"), "").await;
         assert_eq!(answer.status, 503, "{query}");

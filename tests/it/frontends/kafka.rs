@@ -374,7 +374,7 @@ async fn a_refusal_has_the_code_that_makes_clients_do_the_right_thing() {
     let sequence = |fault| ProduceError::Sequence { message: message(), fault };
     for (error, code) in [
         (ProduceError::NotLeader { message: message(), leader: None }, Code::NotLeaderOrFollower),
-        (ProduceError::TooLarge { message: message() }, Code::MessageTooLarge),
+        (ProduceError::too_large(message()), Code::MessageTooLarge),
         (sequence(SequenceFault::Gap), Code::OutOfOrderSequenceNumber),
         (sequence(SequenceFault::Forgotten), Code::OutOfOrderSequenceNumber),
     ] {

@@ -198,7 +198,7 @@ fn limits_of_size_and_time_hold_for_every_protocol() {
         partition.propose_records(vec![Record::of_value(vec![0; bytes], Timestamp(at))]).err()
     };
     assert!(matches!(append(1001, now), Some(ProduceError::TooLarge { .. })));
-    assert!(matches!(append(1, now * 1000), Some(ProduceError::Invalid { .. })));
+    assert!(matches!(append(1, now * 1000), Some(ProduceError::InvalidTimestamp { .. })));
     assert_eq!(partition.high_watermark(), Offset(2));
 }
 

@@ -13,7 +13,7 @@ use duramen::partition::peers::{Outgoing, PeerPost};
 use duramen::testing::{PATIENCE, until_async};
 use duramen_api::addresses::{Addresses, LocalIdentity};
 use duramen_api::control::{
-    Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
+    Answered, Answering, ControlApi, ControlError, Joined, KnownMember, NodeJoinRequest,
 };
 use duramen_api::end_offsets::{EndOffsetsApi, EndOffsetsFuture};
 use duramen_api::groups::TopicPartition;
@@ -106,9 +106,7 @@ impl ControlApi for Controller {
     fn change_here(&self, command: Bytes) -> Answering<Answered<Bytes>> {
         let message = "because".to_owned();
         let answer = match command.first() {
-            Some(b'n') => {
-                Err(Rejection { kind: RejectionKind::NotNow, message: message.clone() }.into())
-            }
+            Some(b'n') => Err(Rejection::new(RejectionKind::NotNow, message.clone()).into()),
             Some(b'?') => Err(ControlError::Unknown { message }),
             Some(b'>') => Ok(Answered::AskAt("there:1".into())),
             _ => Ok(Answered::Here(command)),
@@ -117,8 +115,8 @@ impl ControlApi for Controller {
     }
 
     fn join_here(&self, asked: NodeJoinRequest) -> Answering<Answered<Joined>> {
-        let members =
-            vec![(N1, uuid(N1), format!("{} of {}", asked.node.name, asked.node.labels["rack"]))];
+        let rpc_addr = format!("{} of {}", asked.node.name, asked.node.labels["rack"]);
+        let members = vec![KnownMember { node: N1, uuid: uuid(N1), rpc_addr, name: "n1".into() }];
         let joined = Joined { cluster_id: "birch".into(), node: N3, members };
         Box::pin(async { Ok(Answered::Here(joined)) })
     }

@@ -9,7 +9,6 @@ use crate::story;
 use duramen::testing::Chance;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Client, ClientError};
-use duramen_model::released_texts::GIVEN_UP;
 use duramen_sim::{Machine, PowerCutDataLoss};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -120,7 +119,7 @@ async fn expect_stop(cluster: &Cluster, node: usize, rule: &str) {
     let process = cluster.start_lost(node);
     until(STOP_MAX, || process.state().exit_reason.is_some()).await;
     let reason = process.state().exit_reason.clone();
-    if !reason.as_ref().is_some_and(|reason| reason.contains(GIVEN_UP)) {
+    if !reason.as_ref().is_some_and(|reason| reason.contains("was given up as lost")) {
         story::broken(rule, format!("the exit reason of n{node} is {reason:?}"));
     }
     Machine::new(node).cut_power(PowerCutDataLoss::Lost);

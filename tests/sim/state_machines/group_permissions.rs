@@ -58,7 +58,7 @@ impl GroupClientPermissions for Principal {
     fn check_consume(&self, topic: Option<&TopicName>) -> Result<(), GroupError> {
         let is_permitted =
             topic.map_or(Ok(!self.readable.is_empty()), |it| self.may_consume(it))?;
-        if is_permitted { Ok(()) } else { Err(GroupError::Denied(String::new())) }
+        if is_permitted { Ok(()) } else { Err(GroupError::missing_permission(String::new())) }
     }
 }
 
@@ -144,7 +144,7 @@ fn check_consumer_group(client: &Principal, topics: &[&str], chance: &mut Chance
             (error_of_heartbeat(group, heartbeat), may_affect)
         }
     };
-    expect_equal(DECISIONS, !matches!(error, Some(GroupError::Denied(_))), is_permitted);
+    expect_equal(DECISIONS, !matches!(error, Some(GroupError::Denied { .. })), is_permitted);
 }
 
 fn add_member(coordinator: &mut Coordinator, is_classic: bool) -> GroupMemberIdentity {
@@ -220,9 +220,9 @@ fn check_share_group(client: &Principal, topics: &[&str], chance: &mut Chance) {
     coordinator.caller = Some(Arc::new(client.clone()));
     if !reads_group {
         let error = error_of(&mut coordinator, GroupRequest::Delete);
-        expect(DECISIONS, matches!(error, Some(GroupError::Denied(_))), &error);
+        expect(DECISIONS, matches!(error, Some(GroupError::Denied { .. })), &error);
     }
     let outcome = coordinator.call_share(request);
-    let is_denied = matches!(outcome, Err(ShareGroupError::Group(GroupError::Denied(_))));
+    let is_denied = matches!(outcome, Err(ShareGroupError::Group(GroupError::Denied { .. })));
     expect_equal(DECISIONS, !is_denied, is_permitted);
 }

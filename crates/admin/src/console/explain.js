@@ -33,9 +33,8 @@ export function explanation({ subject = "", reason, sentence, since_ms, next, ad
 /** @type {Record<string, string>} */
 const TONES = { error: "bad", warning: "warn", info: "", ok: "good" };
 
-/** Renders the badge for a group's diagnosis. Older releases report no diagnosis. @param {GroupFinding} [finding] */
-export const verdict = (finding) =>
-  finding ? badge(finding.kind, TONES[finding.severity] ?? "warn") : badge("unknown");
+/** Renders the badge for a group's diagnosis. @param {GroupFinding} finding */
+export const verdict = (finding) => badge(finding.kind, TONES[finding.severity] ?? "warn");
 
 /** @param {GroupFinding} finding */
 export function groupFinding(finding) {

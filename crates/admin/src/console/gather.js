@@ -89,13 +89,6 @@ export async function allGroups(cluster) {
   return { groups: (await Promise.all(lists)).flat().sort((a, b) => a.group.localeCompare(b.group)), missing };
 }
 
-/**
- * Returns the number of unread records, including those in partitions without a committed offset. Older releases only
- * report `lag`.
- * @param {{unread?: number, lag?: number}} of
- */
-export const lagOf = ({ unread, lag }) => unread ?? lag;
-
 /** Returns a function that finds the groups of each topic, the one that lags most first. */
 export function lagByTopic() {
   /** @type {{topic: string, group: string, lag: number}[]} */
@@ -103,14 +96,14 @@ export function lagByTopic() {
   let askedAt = -Infinity;
   return async (/** @type {MetadataResponse} */ cluster) => {
     if (performance.now() - askedAt < LAG_KEPT_MS) return known;
-    const groups = (await allGroups(cluster)).groups.sort((a, b) => (lagOf(b) ?? 0) - (lagOf(a) ?? 0));
+    const groups = (await allGroups(cluster)).groups.sort((a, b) => (b.unread ?? 0) - (a.unread ?? 0));
     const lags = groups.slice(0, LAG_GROUPS_MAX).map(async ({ group, node }) => {
       const described = await optional(call("Groups/DescribeGroup", { group }, { node }));
       const topics = [...Map.groupBy(described?.partitions ?? [], ({ topic }) => topic)];
       return topics.map(([topic, all]) => ({
         topic,
         group,
-        lag: all.reduce((sum, one) => sum + (lagOf(one) ?? 0), 0),
+        lag: all.reduce((sum, one) => sum + (one.unread ?? 0), 0),
       }));
     });
     known = (await Promise.all(lags)).flat().sort((a, b) => b.lag - a.lag);

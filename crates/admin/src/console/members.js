@@ -1,7 +1,7 @@
 // Collects the data that each node only has about itself: alerts, disk usage and throughput.
 
 /** @import {Alert, AlertsResponse, MetadataResponse, UsageResponse} from "duramen" */
-import { CODE, call, hasCode, observe, optional } from "./api.js";
+import { call, observe, optional } from "./api.js";
 import { nodeName } from "./gather.js";
 
 /** @typedef {Alert & {node?: string}} NodeAlert */
@@ -22,19 +22,9 @@ async function askEach(cluster, nodes, what, ask) {
   const missing = [];
   for (const [index, result] of settled.entries()) {
     if (result.status === "fulfilled") responses.set(nodes[index], result.value);
-    else missing.push(`${what} ${nodeName(cluster, nodes[index])} could not be read: ${reasonOf(result.reason)}`);
+    else missing.push(`${what} ${nodeName(cluster, nodes[index])} could not be read: ${result.reason.message}`);
   }
   return { responses, missing };
-}
-
-/**
- * Describes an error, with a hint if it may come from an earlier release. Those lack some methods, and reject forwarded
- * calls.
- * @param {Error} error
- */
-function reasonOf(error) {
-  const mayBeOld = [CODE.denied, CODE.unauthenticated, CODE.unimplemented].some((code) => hasCode(error, code));
-  return mayBeOld ? `${error.message}. If it runs an earlier release, open its own console.` : error.message;
 }
 
 /**

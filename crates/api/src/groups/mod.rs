@@ -7,14 +7,12 @@
 
 pub mod assigned;
 pub mod consumer;
-mod denial;
 pub mod share;
 
 use super::transactions::{PendingOffsetsOwner, TxnOffsetsRequest};
 use assigned::{ConsumerGroupRequest, ConsumerResponseFuture, GroupType};
 use duramen_metadata::access::{Action, Named};
-use duramen_model::released_texts::{GROUP_HAS_MEMBERS, NO_GROUP};
-use duramen_model::{NodeId, Payload, Timestamp, TopicId, TopicName};
+use duramen_model::{DetailedReason, NodeId, Payload, Timestamp, TopicId, TopicName};
 use share::{
     RelayError, RelayedShareRequest, ShareGroupRequest, ShareRelayFuture, ShareResponseFuture,
 };
@@ -579,10 +577,10 @@ pub enum GroupError {
     )]
     TooManyGroups,
     /// The request needs an empty group, but the group still has members.
-    #[error("{GROUP_HAS_MEMBERS}: stop them first")]
+    #[error("the group has members: stop them first")]
     NonEmptyGroup,
     /// There is no such group.
-    #[error("{NO_GROUP}")]
+    #[error("there is no such group")]
     UnknownGroup,
     /// Another node coordinates the group.
     #[error("this node does not coordinate the group: look up the coordinator, and try there")]
@@ -590,9 +588,14 @@ pub enum GroupError {
     /// The coordinator is not ready.
     #[error("the group's coordinator is still starting or busy: try again in a moment")]
     Loading,
-    /// The client may not use the group. The string gives the reason.
-    #[error("{0}")]
-    Denied(String),
+    /// The client may not use the group, or may consume none of the topics that it subscribes to.
+    #[error("{message}")]
+    Denied {
+        /// A message that names the client and the missing permission.
+        message: String,
+        /// The kind of denial.
+        detailed_reason: Option<DetailedReason>,
+    },
     /// This node cannot currently determine the client's permissions. The string gives the reason.
     #[error("{0}")]
     PolicyUnknown(String),
@@ -605,4 +608,24 @@ pub enum GroupError {
     /// A newer release stored data that this release cannot read.
     #[error("a newer version of duramen has stored this group: upgrade this node")]
     Newer,
+}
+
+impl GroupError {
+    /// Creates the error for a client that lacks a permission which an ACL can grant.
+    pub fn missing_permission(message: String) -> Self {
+        Self::Denied { message, detailed_reason: Some(DetailedReason::MissingPermission) }
+    }
+
+    /// Marks a denial as meaning that the client may consume none of its subscribed topics. Other errors are returned
+    /// unchanged.
+    #[must_use]
+    pub fn for_subscription(self) -> Self {
+        match self {
+            Self::Denied { message, .. } => Self::Denied {
+                message: format!("the subscription is denied: {message}"),
+                detailed_reason: Some(DetailedReason::SubscriptionDenied),
+            },
+            other => other,
+        }
+    }
 }

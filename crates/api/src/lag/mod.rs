@@ -23,7 +23,7 @@ pub use history::{GroupLagHistory, LOOK_INTERVAL};
 pub use progress::{
     GroupPartitionProgress, OffsetTimestampCache, measure, oldest, progress_of, unread,
 };
-pub use wording::{quoted, start_consumers_advice};
+pub use wording::quoted;
 
 use duramen_model::Timestamp;
 use std::fmt;

@@ -10,7 +10,7 @@ pub use id::{MessageId, ParseMessageIdError, SHARDS_MAX, TimeOrderedUniqueId};
 
 use super::partition::LeaderHint;
 use duramen_metadata::cluster::{OnBehalf, Shards};
-use duramen_model::released_texts::{MESSAGE, NAME_TAKEN, NO_MESSAGE, NO_NAMESPACE};
+use duramen_model::released_texts::status::NAME_TAKEN;
 use duramen_model::{Payload, Timestamp, TopicName};
 use std::fmt;
 use std::pin::Pin;
@@ -400,14 +400,23 @@ pub struct QueueStatus {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum QueueError {
     /// There is no such namespace.
-    #[error("{NO_NAMESPACE}: `duramen queue namespace create NAME` makes one")]
+    #[error("there is no such namespace: `duramen queue namespace create NAME` makes one")]
     UnknownNamespace,
     /// There is no such message.
-    #[error("{NO_MESSAGE}{0}: it is done, has expired or was deleted")]
+    #[error("there is no message {0}: it is done, has expired or was deleted")]
     UnknownMessage(MessageId),
     /// The message is not in the queue that the request names.
-    #[error("{MESSAGE}{id} is in the queue {queue:?}, not in the one that was named")]
+    #[error("message {id} is in the queue {queue:?}, not in the one that was named")]
     InOtherQueue { id: MessageId, queue: String },
+    /// The message cannot be redriven, because it is not in a dead-letter queue.
+    #[error("message {id} is not a dead letter: it is in the queue {queue:?}")]
+    NotDeadLetter { id: MessageId, queue: String },
+    /// The message cannot be redriven, because a worker holds it.
+    #[error(
+        "a worker of {queue:?} has leased message {id}: wait until the lease expires, or end it \
+         with `duramen queue nack {id}`"
+    )]
+    Leased { id: MessageId, queue: String },
     /// The namespace cannot be created, because a topic already has its name.
     #[error("{NAME_TAKEN}, and a namespace needs one of its own")]
     NameTaken,

@@ -11,8 +11,7 @@ use crate::{
     Target,
 };
 use duramen_guards::{Classify, ErrorClass, chance_of_machine};
-use duramen_model::released_texts::WAS_DELETED;
-use duramen_model::{Chance, Offset, batch};
+use duramen_model::{Chance, DetailedReason, Offset, batch};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tonic::Code;
@@ -274,15 +273,10 @@ impl ClusterChunks {
             self.cluster.record_timeout(&address);
             return unresponsive_node_error(&address);
         }
-        ClientError::Refused(Refusal {
-            code: Code::Unavailable,
-            message: "the linearizable read waits for an open transaction (`duramen transaction list` shows it), or \
-                      for the leader: retry, or read without linearizable consistency"
-                .into(),
-            retry_after: Some(Duration::ZERO),
-            definite: true,
-            leader: None,
-        })
+        retriable_error(
+            "the linearizable read waits for an open transaction (`duramen transaction list` shows it), or \
+             for the leader: retry, or read without linearizable consistency",
+        )
     }
 
     /// Returns the next chunk, or `None` at the end of a read that does not follow the log. This method is cancel safe.
@@ -421,17 +415,11 @@ impl ClusterChunks {
                 return Ok(client);
             }
         }
-        Err(ClientError::Refused(Refusal {
-            code: Code::Unavailable,
-            message: format!(
-                "the partition had reached offset {} when the read began, but the replicas that respond are behind: \
-                 `duramen cluster health` shows the node that is missing; read again when it is back",
-                required.offset
-            ),
-            retry_after: Some(Duration::ZERO),
-            definite: true,
-            leader: None,
-        }))
+        Err(retriable_error(format!(
+            "the partition had reached offset {} when the read began, but the replicas that respond are behind: \
+             `duramen cluster health` shows the node that is missing; read again when it is back",
+            required.offset
+        )))
     }
 
     async fn has_reached(
@@ -565,12 +553,19 @@ impl ClusterChunks {
     fn with_deletion(&self, error: ClientError) -> ClientError {
         match error {
             ClientError::Refused(refusal) if self.has_begun && refusal.code == Code::NotFound => {
-                let message = format!("{}{WAS_DELETED} while it was read", self.target.topic);
-                ClientError::Refused(Refusal { message, ..refusal })
+                let message = format!("{} was deleted while it was read", self.target.topic);
+                let detailed_reason = Some(DetailedReason::TopicDeleted);
+                ClientError::Refused(Refusal { message, detailed_reason, ..refusal })
             }
             error => error,
         }
     }
+}
+
+/// Returns the error for a read that may be repeated at once.
+fn retriable_error(message: impl Into<String>) -> ClientError {
+    let retry_after = Some(Duration::ZERO);
+    ClientError::Refused(Refusal { retry_after, ..Refusal::new(Code::Unavailable, message) })
 }
 
 /// Returns the error for a node that is connected but does not respond.

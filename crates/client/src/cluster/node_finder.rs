@@ -40,13 +40,7 @@ impl NodeHealthRank {
             Err(Some(_)) => return Self::NotAMember,
             Err(None) => return Self::Unresponsive,
         };
-        // Nodes of older releases do not report their fitness. Assume that such a node has a majority if its metadata
-        // is complete and it knows the controller's leader.
-        let fitness = metadata.fitness.unwrap_or(pb::NodeFitness {
-            has_majority: !metadata.incomplete && metadata.controller_leader != 0,
-            ..pb::NodeFitness::default()
-        });
-        match fitness {
+        match metadata.fitness.unwrap_or_default() {
             pb::NodeFitness { removed: true, .. } => Self::NotAMember,
             pb::NodeFitness { has_majority: true, sick: false, .. } => Self::Healthy,
             pb::NodeFitness { has_majority: true, .. } => Self::Unhealthy,
@@ -105,22 +99,5 @@ impl ClusterClient {
         timeout(PROBE_TIMEOUT, probed)
             .await
             .map_or(NodeHealthRank::Unresponsive, |response| NodeHealthRank::of(&response))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_node_of_an_earlier_release_is_ranked_by_what_it_knows_of_the_controller() {
-        let rank = |incomplete, controller_leader| {
-            let metadata =
-                pb::MetadataResponse { incomplete, controller_leader, ..Default::default() };
-            NodeHealthRank::of(&Ok(metadata))
-        };
-        assert_eq!(rank(false, 2), NodeHealthRank::Healthy);
-        assert_eq!(rank(false, 0), NodeHealthRank::WithoutMajority);
-        assert_eq!(rank(true, 2), NodeHealthRank::WithoutMajority);
     }
 }

@@ -59,7 +59,7 @@ pub struct PartitionSender {
     is_overtaken: bool,
     /// The number of consecutive produce streams that ended without storing any batch.
     failed_streams: u32,
-    last_error: Option<String>,
+    last_error: Option<Box<dyn std::error::Error + Send + Sync>>,
 }
 
 impl PartitionSender {
@@ -271,7 +271,7 @@ impl PartitionSender {
             (_, ProduceStreamEndReason::Expired) => {
                 let after = self.options.deadline;
                 let definite = !self.window.is_unknown();
-                let source = self.last_error.take().map(Into::into);
+                let source = self.last_error.take();
                 self.cluster.drop_connection(node_address);
                 self.give_up(ClientError::Deadline { after, definite, source });
                 return Duration::ZERO;
@@ -291,7 +291,10 @@ impl PartitionSender {
             self.give_up(error);
             return Duration::ZERO;
         }
-        self.last_error = Some(duramen_model::with_causes(&error));
+        self.last_error = Some(match &error {
+            ClientError::Refused(refusal) => ClientError::Refused(refusal.clone()).into(),
+            error => duramen_model::with_causes(error).into(),
+        });
         if self.is_expired() {
             // If every attempt fails immediately, no wait ever times out, so the deadline must be checked here too.
             return self.handle_stream_end(node_address, ProduceStreamEndReason::Expired);
@@ -395,13 +398,7 @@ fn unresponsive_node_error(address: &str) -> ClientError {
 }
 
 fn earlier_batch_failed_error() -> ClientError {
-    ClientError::Refused(Refusal {
-        code: Code::Aborted,
-        message: "not sent, because a batch before it failed".into(),
-        retry_after: None,
-        definite: true,
-        leader: None,
-    })
+    ClientError::Refused(Refusal::new(Code::Aborted, "not sent, because a batch before it failed"))
 }
 
 /// Returns the error for a producer whose runtime has shut down.

@@ -63,11 +63,8 @@ impl ClusterClient {
 }
 
 fn not_known(topic: &str) -> ClientError {
-    ClientError::Refused(Refusal {
-        code: Code::Unavailable,
-        message: format!("no node knows yet how many partitions {topic} has: retry a little later"),
-        retry_after: None,
-        definite: true,
-        leader: None,
-    })
+    ClientError::Refused(Refusal::new(
+        Code::Unavailable,
+        format!("no node knows yet how many partitions {topic} has: retry a little later"),
+    ))
 }

@@ -141,13 +141,7 @@ impl ClusterProducer {
         batch: Bytes,
     ) -> Result<Receipt, ClientError> {
         let records = sequences(&batch).map_err(|error| {
-            ClientError::Refused(Refusal {
-                code: Code::InvalidArgument,
-                message: error.to_string(),
-                retry_after: None,
-                definite: true,
-                leader: None,
-            })
+            ClientError::Refused(Refusal::new(Code::InvalidArgument, error.to_string()))
         })?;
         if let Some(limiter) = &self.options.limiter {
             limiter.wait().await;

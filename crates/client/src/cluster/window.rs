@@ -194,10 +194,7 @@ mod tests {
     use tonic::Code;
 
     fn refusal(definite: bool) -> Refusal {
-        let message = "no".into();
-        let retry_after = None;
-        let leader = None;
-        Refusal { code: Code::Unavailable, message, retry_after, definite, leader }
+        Refusal { definite, ..Refusal::new(Code::Unavailable, "no") }
     }
 
     fn window(batches: u32) -> InFlightWindow<u32> {

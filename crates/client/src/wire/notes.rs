@@ -1,10 +1,8 @@
 //! Advisory notes for the operator, about conditions that do not make a cluster unhealthy. The notes are derived from
-//! the other fields of a cluster status, so the command line can also add them to a status from an older node.
+//! the other fields of a cluster status.
 
 use super::pb::duramen::v1 as pb;
-use duramen_model::released_texts::health::{
-    AUDIT_TOPIC, MIXED_VERSIONS, partition_problem, split_partition_problem,
-};
+use duramen_model::AUDIT_TOPIC;
 use std::collections::BTreeMap;
 
 /// The name of the controller's replica in a list of partitions.
@@ -16,30 +14,24 @@ const PARTITIONS_NAMED_MAX: usize = 5;
 /// The maximum number of topics that a note lists.
 const TOPICS_NAMED_MAX: usize = 20;
 
-/// Prepares a cluster status for display. Adds the advisory notes unless the status already has some, and merges
-/// partitions with the same problem into one line. Also drops the problem that nodes run different versions, because
-/// that does not make a cluster unhealthy.
-pub fn add_notes(status: &mut pb::ClusterStatus) {
-    let problems = status.troubles.len();
-    status.troubles.retain(|description| !description.starts_with(MIXED_VERSIONS));
-    status.healthy |= problems > 0 && status.troubles.is_empty();
-    status.troubles = merge_partitions(std::mem::take(&mut status.troubles));
-    if status.notes.is_empty() {
-        status.notes = mixed_versions(status).into_iter().chain(too_few_nodes(status)).collect();
-        let topics = status.topics.iter().map(|it| (it.name.as_str(), it.replication_factor));
-        status.notes.extend(two_replicas_warning(topics));
-    }
+/// Returns the advisory notes for a cluster status.
+pub fn notes(status: &pb::ClusterStatus) -> Vec<String> {
+    let topics = status.topics.iter().map(|it| (it.name.as_str(), it.replication_factor));
+    let notes = [mixed_versions(status), too_few_nodes(status), two_replicas_warning(topics)];
+    notes.into_iter().flatten().collect()
 }
 
-/// Merges problems that differ only in the partition, such as `partition orders/0 has no leader`.
-pub fn merge_partitions(problems: Vec<String>) -> Vec<String> {
+/// Formats the sentence that reports a partition's problem, such as `partition orders/0 has no leader`.
+pub fn partition_problem(partition: &str, problem: &str) -> String {
+    format!("partition {partition} has {problem}")
+}
+
+/// Returns one sentence for each distinct problem. `problems` yields a partition's name and its problem.
+pub fn merge_partitions(problems: impl IntoIterator<Item = (String, String)>) -> Vec<String> {
     let mut merged = Vec::new();
     let mut partitions: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for description in problems {
-        match split_partition_problem(&description) {
-            Some((name, what)) => partitions.entry(what.into()).or_default().push(name.into()),
-            None => merged.push(description),
-        }
+    for (name, what) in problems {
+        partitions.entry(what).or_default().push(name);
     }
     for (what, mut names) in partitions {
         // List users' topics first, because users know them better than the internal ones.
@@ -95,7 +87,7 @@ fn mixed_versions(status: &pb::ClusterStatus) -> Option<String> {
     }
     let mix = versions.iter().map(|(version, nodes)| format!("{version} ({})", nodes.join(", ")));
     let mix: Vec<_> = mix.collect();
-    (mix.len() > 1).then(|| format!("{MIXED_VERSIONS}{}", mix.join(", ")))
+    (mix.len() > 1).then(|| format!("the nodes run different versions: {}", mix.join(", ")))
 }
 
 fn too_few_nodes(status: &pb::ClusterStatus) -> Option<String> {
@@ -156,11 +148,10 @@ mod tests {
 
     #[test]
     fn partitions_with_the_same_trouble_share_a_line() {
-        let mut problems = vec!["n3 is gone".to_owned(), "partition _audit/0 has no leader".into()];
-        problems.extend((0..1000).map(|number| format!("partition a/{number} has no leader")));
-        problems.push("partition b/0 has 2 of 3 replicas".into());
+        let mut problems = vec![("_audit/0".to_owned(), "no leader".to_owned())];
+        problems.extend((0..1000).map(|number| (format!("a/{number}"), "no leader".into())));
+        problems.push(("b/0".into(), "2 of 3 replicas".into()));
         let expected = [
-            "n3 is gone",
             "partition b/0 has 2 of 3 replicas",
             "partition a/0 has no leader; the same is true of 1000 more (a/1, a/2, a/3, a/4, a/5, ...)",
         ];

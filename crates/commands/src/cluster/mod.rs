@@ -15,7 +15,6 @@ use crate::support::table::{align, dash};
 use crate::topic::{as_table as topics_table, compact_note};
 use crate::{Failure, block_on};
 use clap::{Args, Subcommand};
-use duramen_client::wire::notes::add_notes;
 use duramen_client::wire::pb::duramen::v1::{
     ClusterStatus, ClusterStatusRequest, FinishUpgradeRequest, ListTopicsRequest,
     ListTopicsResponse, NodeStatus,
@@ -101,10 +100,7 @@ pub fn run(args: ClusterArgs) -> Result<(), Failure> {
 /// Fetches the cluster status from any node.
 async fn status_of(common: &ClusterCommonArgs) -> Result<ClusterStatus, Failure> {
     let request = ClusterStatusRequest {};
-    let mut status =
-        common.request_admin(async |admin| admin.cluster_status(request).await).await?;
-    add_notes(&mut status);
-    Ok(status)
+    common.request_admin(async |admin| admin.cluster_status(request).await).await
 }
 
 /// Fails if any member refuses to finish the upgrade.

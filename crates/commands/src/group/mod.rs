@@ -201,15 +201,7 @@ pub fn explain_group(name: &str, common: &ClusterCommonArgs) -> Result<Explanati
 
 fn explanation(group: GroupDescription) -> Explanation {
     let subject = format!("group/{}", group.group);
-    let explained = |reason, sentence, since_ms, advice| Explanation {
-        subject: subject.clone(),
-        reason,
-        sentence,
-        since_ms,
-        advice,
-        ..Explanation::default()
-    };
-    let findings = group.findings.into_iter().map(|found| {
+    let mut findings = group.findings.into_iter().map(|found| {
         // Report the diagnosis `fine` as `idle` or `lag`, because existing scripts recognise a healthy group by these
         // two reasons.
         let reason = match (&*found.kind, group.unread) {
@@ -217,22 +209,17 @@ fn explanation(group: GroupDescription) -> Explanation {
             ("fine", _) => "lag".into(),
             _ => found.kind,
         };
-        explained(reason, found.sentence, found.since_ms, found.advice)
-    });
-    let mut all: Vec<_> = findings.collect();
-    // A coordinator of an older release leaves `findings` empty, and reports its diagnoses in `troubles`.
-    if all.is_empty() {
-        let troubles = group.troubles.into_iter();
-        all.extend(troubles.map(|it| explained(it.reason, it.sentence, it.since_ms, it.advice)));
-    }
-    let mut all = all.into_iter();
-    match all.next() {
-        Some(worst) => Explanation { also: all.collect(), ..worst },
-        None => {
-            let sentence = "it has caught up on every partition with a committed offset".into();
-            explained("idle".into(), sentence, None, String::new())
+        Explanation {
+            subject: subject.clone(),
+            reason,
+            sentence: found.sentence,
+            since_ms: found.since_ms,
+            advice: found.advice,
+            ..Explanation::default()
         }
-    }
+    });
+    let worst = findings.next().unwrap_or_default();
+    Explanation { also: findings.collect(), ..worst }
 }
 
 /// Fetches a group's description from whichever node coordinates it.
@@ -277,27 +264,21 @@ fn reset(reset: GroupResetArgs) -> Result<(), Failure> {
             });
         }
         if dry_run || changes.is_empty() {
-            return Ok((changes, None));
+            return Ok(changes);
         }
         let request = CommitPositionsRequest {
             group: name.clone(),
             positions: offsets_to_commit(&changes),
             share,
         };
-        let response = cluster
+        cluster
             .change_at_any(RETRY_TIMEOUT, async |client| {
                 client.groups().commit_positions(request.clone()).await
             })
             .await?;
-        Ok((changes, Some(response)))
+        Ok(changes)
     }));
-    let (positions, response) = changes.map_err(|failure| with_group_advice(failure, &name))?;
-    if share && response.is_some_and(|response| !response.share) {
-        let error = format!("the offsets were set, but {name} may be a consumer group");
-        return Err(Failure::new(FailureClass::Runtime, error)
-            .cause("its coordinator runs an earlier release, which ignores --share")
-            .advice(format!("`duramen group describe {name}` shows its type")));
-    }
+    let positions = changes.map_err(|failure| with_group_advice(failure, &name))?;
     if positions.is_empty() {
         return Err(Failure::new(
             FailureClass::BadInput,
@@ -389,18 +370,13 @@ fn number(number: Option<impl ToString>) -> String {
     number.map_or_else(dash, |number| number.to_string())
 }
 
-/// Returns the group type to display. Nodes of older releases report no type, and have only classic groups.
-fn group_type(name: &str) -> String {
-    if name.is_empty() { "classic" } else { name }.into()
-}
-
 fn as_table(listed: &ListGroupsResponse) -> String {
     let heads = ["GROUP", "TYPE", "STATE", "MEMBERS", "LAG", "UNREAD", "OLDEST", "FINDING"];
     let mut rows = vec![heads.map(String::from).to_vec()];
     rows.extend(listed.groups.iter().map(|known| {
         vec![
             known.group.clone(),
-            group_type(&known.group_type),
+            known.group_type.clone(),
             known.state.clone(),
             known.members.to_string(),
             number(known.lag),
@@ -423,7 +399,7 @@ fn as_text(group: &GroupDescription, names: &NodeNamesById) -> String {
         names.full(group.coordinator)
     );
     let assignor = if group.assignor.is_empty() { dash() } else { group.assignor.clone() };
-    let kind = group_type(&group.group_type);
+    let kind = &group.group_type;
     writeln!(text, "type: {}, assignor: {}", one_line(&kind), one_line(&assignor))
         .expect("a string");
     if !group.rebalanced_because.is_empty() {

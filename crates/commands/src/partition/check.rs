@@ -81,7 +81,7 @@ fn require_tiered_checks(all: &ReplicaChecks) -> Result<(), Failure> {
         if !replicas.iter().any(|replica| replica.tiered_checked) {
             let error = format!("the tiered records of {} were not checked", replicas[0].name);
             return Err(Failure::new(FailureClass::Temporary, error)
-                .cause("its leader has changed, is missing, or runs an older version")
+                .cause("its leader has changed, or is missing")
                 .advice("`duramen cluster health` lists the problems; then check again"));
         }
     }

@@ -72,10 +72,9 @@ fn as_table(tree: &TreeResponse) -> String {
 
 /// Returns the heading: the node, the time, and the numbers of dropped tap messages and log lines.
 pub fn headline(tree: &TreeResponse) -> String {
-    let TreeResponse { node_id, version, time_ms, taps, tap_dropped, log_dropped, .. } = tree;
+    let TreeResponse { node_name, version, time_ms, taps, tap_dropped, log_dropped, .. } = tree;
     let at = rfc3339(Timestamp(*time_ms));
-    let node = crate::support::names::name_or_id(&tree.node_name, node_id);
-    let mut text = format!("node {node} (duramen {version}) at {at}");
+    let mut text = format!("node {node_name} (duramen {version}) at {at}");
     if *taps > 0 || *tap_dropped > 0 {
         write!(text, ", {taps} taps, {tap_dropped} messages dropped")
             .expect("writing to a String cannot fail");

@@ -127,8 +127,6 @@ async fn with_queue_advice<T>(
     with_admin_timeout(response).await.map_err(|failure| {
         if failure.has_reason(DetailedReason::UnknownNamespace) {
             failure.advice("`duramen queue namespace list` shows all namespaces")
-        } else if failure.is_unknown_method() {
-            failure.cause("it runs an earlier release that cannot do this; nothing was changed")
         } else {
             failure
         }

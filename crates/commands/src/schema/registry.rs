@@ -336,8 +336,6 @@ impl RegistryClient {
         let target = format!("/schemas/ids/{id}?checkIndexes=true");
         let response = self.send_with_retries(Method::GET, &target, &Value::Null)?;
         match response.status {
-            // Older duramen releases, which assigned ambiguous ids, reject `checkIndexes` with this status.
-            422 => Ok(true),
             // Other registries give the two kinds of client separate ids, so their ids are never ambiguous. Most of
             // them ignore the `checkIndexes` parameter instead of rejecting it.
             400 | 404 => Ok(false),

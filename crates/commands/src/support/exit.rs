@@ -3,7 +3,7 @@
 use super::wrong_port;
 use duramen_client::{ClientError, Refusal, TlsRejection};
 use duramen_guards::tls::TlsError;
-use duramen_model::{DetailedReason, escape, released_texts};
+use duramen_model::{DetailedReason, escape};
 use duramen_ops::data_dir::DataDirError;
 use duramen_ops::settings::{SettingProblem, SettingsError};
 use duramen_ops::signals::StopSignal;
@@ -90,15 +90,8 @@ impl Failure {
 
     /// Whether the requested change was committed, and the node only failed to return the result.
     pub fn is_committed_change(&self) -> bool {
-        // The status code rules out an error that merely quotes such a message.
         self.has_reason(DetailedReason::NotApplied)
             && self.refusal.as_ref().is_some_and(|refusal| refusal.code == Code::DeadlineExceeded)
-    }
-
-    /// Whether the node runs an earlier release that does not have the requested method.
-    pub fn is_unknown_method(&self) -> bool {
-        let refusal = self.refusal.as_ref();
-        refusal.is_some_and(|it| it.code == Code::Unimplemented && it.message.is_empty())
     }
 
     /// Adds the cause.
@@ -223,10 +216,8 @@ impl From<ClientError> for Failure {
                 .advice(tls_advice(&rejection));
         }
         let deadline_failure = |class, advice| {
-            let failure = failure(class);
-            let cause = failure.cause.as_deref().unwrap_or_default();
-            let lacks_key = released_texts::indicates(cause, DetailedReason::ProviderKey);
-            failure.advice(if lacks_key { PROVIDER_KEY_ADVICE } else { advice })
+            let lacks_key = error.has_expired_with_reason(DetailedReason::ProviderKey);
+            failure(class).advice(if lacks_key { PROVIDER_KEY_ADVICE } else { advice })
         };
         match &error {
             ClientError::Address { .. } => failure(FailureClass::BadInput)
@@ -346,6 +337,10 @@ fn code_name(code: Code) -> String {
 mod tests {
     use super::*;
 
+    fn refused(code: Code, detailed_reason: Option<DetailedReason>) -> ClientError {
+        ClientError::Refused(Refusal { detailed_reason, ..Refusal::new(code, "no") })
+    }
+
     #[test]
     fn a_failure_is_three_lines() {
         let failure = Failure::new(FailureClass::Io, "it \x1b[2Jbroke")
@@ -369,16 +364,7 @@ mod tests {
 
     #[test]
     fn temporary_and_permanent_refusals_have_different_classes() {
-        let refused = |code| {
-            let message = "no".into();
-            Failure::from(ClientError::Refused(Refusal {
-                code,
-                message,
-                retry_after: None,
-                definite: true,
-                leader: None,
-            }))
-        };
+        let refused = |code| Failure::from(refused(code, None));
         assert_eq!(refused(Code::ResourceExhausted).class.code(), 75);
         assert_eq!(refused(Code::OutOfRange).class.code(), 64);
         let cause = refused(Code::OutOfRange).cause;
@@ -387,19 +373,13 @@ mod tests {
 
     #[test]
     fn a_missing_provider_key_points_to_the_nodes_log() {
-        let refused = ClientError::Refused(Refusal {
-            code: Code::Unavailable,
-            message: released_texts::FETCH_PROVIDER_KEY.into(),
-            retry_after: None,
-            definite: true,
-            leader: None,
-        });
+        let refused = || refused(Code::Unavailable, Some(DetailedReason::ProviderKey));
         let expired = ClientError::Deadline {
             after: std::time::Duration::ZERO,
             definite: true,
-            source: Some(refused.to_string().into()),
+            source: Some(refused().into()),
         };
-        for failure in [crate::support::admin::admin_failure(refused), expired.into()] {
+        for failure in [crate::support::admin::admin_failure(refused()), expired.into()] {
             assert_eq!(failure.advice.as_deref(), Some(PROVIDER_KEY_ADVICE));
         }
     }
@@ -408,10 +388,7 @@ mod tests {
     fn an_unknown_outcome_is_not_called_a_refusal() {
         let codes = [Code::Unknown, Code::Unavailable, Code::ResourceExhausted];
         for (code, is_refused) in codes.into_iter().zip([false, false, true]) {
-            let message = "no".into();
-            let retry_after = None;
-            let leader = None;
-            let refusal = Refusal { code, message, retry_after, definite: false, leader };
+            let refusal = Refusal { definite: false, ..Refusal::new(code, "no") };
             for text in [refusal.to_string(), format!("{:?}", rejection_to_failure(&refusal))] {
                 assert_eq!(text.contains("refused"), is_refused, "{text}");
             }
@@ -428,13 +405,7 @@ mod tests {
                 object: "log".into(),
                 reason: reason.map(Into::into),
             };
-            let code = Code::PermissionDenied;
-            let message = denied.to_string();
-            let retry_after = None;
-            let definite = true;
-            let leader = None;
-            let refused = Refusal { code, message, retry_after, definite, leader };
-            Failure::from(ClientError::Refused(refused)).advice
+            Failure::from(refused(Code::PermissionDenied, denied.detailed_reason())).advice
         };
         assert!(advice(None).unwrap().contains("duramen acl add"));
         assert_eq!(advice(Some("the audit log is written by nodes only")), None);
@@ -442,20 +413,11 @@ mod tests {
 
     #[test]
     fn a_client_that_sent_a_token_is_not_advised_to_send_one() {
-        use duramen_metadata::access::TokenError;
-        let advice = |message: String| {
-            let code = Code::Unauthenticated;
-            let retry_after = None;
-            let definite = true;
-            let leader = None;
-            let refused = Refusal { code, message, retry_after, definite, leader };
-            Failure::from(ClientError::Refused(refused)).advice.unwrap()
-        };
-        for error in [TokenError::Unreadable, TokenError::UnknownKey, TokenError::Expired] {
-            let advice = advice(error.to_string());
-            assert!(advice.contains("another one with `duramen token new`"), "{error}: {advice}");
-        }
-        assert!(advice("no transport security being used".into()).contains("--token-file"));
+        let advice = |reason| Failure::from(refused(Code::Unauthenticated, reason)).advice.unwrap();
+        assert!(
+            advice(Some(DetailedReason::Token)).contains("another one with `duramen token new`")
+        );
+        assert!(advice(None).contains("--token-file"));
     }
 
     #[test]
@@ -475,21 +437,9 @@ mod tests {
 
     #[test]
     fn the_advice_for_an_unknown_topic_says_how_to_create_it() {
-        let of = |message: &str| {
-            let code = Code::NotFound;
-            let message = message.to_owned();
-            let retry_after = None;
-            let definite = true;
-            let leader = None;
-            let refused = Refusal { code, message, retry_after, definite, leader };
-            Failure::from(ClientError::Refused(refused)).advice.unwrap()
-        };
-        use duramen_api::topics::TopicError;
-        let topic = TopicError::unknown_topic("orders", std::iter::once("log")).to_string();
-        assert!(of(&topic).contains("duramen topic create"), "{topic}");
-        let partition =
-            TopicError::UnknownPartition { topic: "log".into(), partition: 7, partitions: 3 };
-        assert!(of(&partition.to_string()).starts_with("`duramen topic describe"));
+        let advice = |reason| Failure::from(refused(Code::NotFound, reason)).advice.unwrap();
+        assert!(advice(Some(DetailedReason::UnknownTopic)).contains("duramen topic create"));
+        assert!(advice(None).starts_with("`duramen topic describe"));
     }
 
     #[test]

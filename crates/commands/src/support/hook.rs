@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 #[derive(Debug, Args)]
 pub(crate) struct UpgradeHookArgs {
-    /// Do nothing unless this file exists. The chart uses the variable, because older releases would reject the flag.
+    /// Do nothing unless this file exists.
     #[arg(long, hide = true, env = "DURAMEN_INSTALLATION_MARKER", value_parser = path())]
     installation_marker: Option<PathBuf>,
 }

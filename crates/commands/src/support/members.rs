@@ -10,7 +10,6 @@ use futures_util::future::join_all;
 use std::fmt;
 use std::time::Duration;
 use tokio::time::timeout;
-use tonic::Code;
 
 /// The timeout of a request sent directly to a member.
 const DIRECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -38,55 +37,15 @@ impl From<&pb::NodeStatus> for ClusterMemberEndpoint {
     }
 }
 
-/// The result of a request to one member. The error messages do not name the member.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ClusterMemberQueryResult<T> {
-    Response(T),
-    /// The member returned an error, or could be reached neither directly nor through a relaying node.
-    Failed(String),
-    /// This machine cannot reach the member directly, and the request cannot be relayed because the member or the entry
-    /// node runs an earlier release.
-    NotQueried(String),
-}
-
-/// The reason why a direct or relayed request to a member failed.
-enum MemberRequestError {
-    /// No node responded, or the node that responded is not the member.
-    NotReached(String),
-    /// A node returned an error.
-    Rejected(String),
-    /// A node denied the request, possibly only because it runs an earlier release that rejects relayed requests.
-    DeniedByOldNode(String),
-}
-
-impl MemberRequestError {
-    fn new(error: &ClientError, may_be_old: bool) -> Self {
-        let ClientError::Refused(refusal) = error else {
-            return Self::NotReached(with_causes(error));
-        };
-        let reason = refusal.message.clone();
-        if may_be_old && matches!(refusal.code, Code::PermissionDenied | Code::Unauthenticated) {
-            Self::DeniedByOldNode(reason)
-        } else {
-            Self::Rejected(reason)
-        }
-    }
-
-    fn into_reason(self) -> String {
-        let (Self::NotReached(reason) | Self::Rejected(reason) | Self::DeniedByOldNode(reason)) =
-            self;
-        reason
-    }
-}
+/// The result of a request to one member. It fails if the member returns an error, or can be reached neither directly
+/// nor through a relaying node. The error message does not name the member.
+pub type ClusterMemberQueryResult<T> = Result<T, String>;
 
 /// The members of a cluster, together with a connection to the *entry node*, the member that was contacted first.
 #[derive(Debug)]
 pub struct ClusterMembersClient {
     entry: Client,
-    entry_node: Option<u32>,
-    /// Whether the entry node, to which the command first connected, can relay requests to other members. Nodes of
-    /// earlier releases ignore a request to relay, and respond themselves.
-    entry_relays: bool,
+    entry_node: u32,
     options: ClientOptions,
     cluster_id: String,
     members: Vec<ClusterMemberEndpoint>,
@@ -108,12 +67,7 @@ impl ClusterMembersClient {
                 rpc_addr: node.rpc_addr,
             })
             .collect();
-        let entry_node = match &members[..] {
-            _ if node != 0 => Some(node),
-            [only] => Some(only.id),
-            all => all.iter().find(|it| it.rpc_addr == entry.address()).map(|member| member.id),
-        };
-        Ok(Self { entry, entry_node, entry_relays: node != 0, options, cluster_id, members })
+        Ok(Self { entry, entry_node: node, options, cluster_id, members })
     }
 
     /// Creates a `ClusterMembersClient` from an existing member list. `status` is the cluster status that the entry node returned.
@@ -125,16 +79,15 @@ impl ClusterMembersClient {
     ) -> Self {
         Self {
             entry,
-            entry_node: Some(status.node),
-            entry_relays: status.reports_node_problems,
+            entry_node: status.node,
             options,
             cluster_id: status.cluster_id.clone(),
             members,
         }
     }
 
-    /// Returns the id of the node to which the command first connected. Nodes of earlier releases may not report it.
-    pub fn entry_node(&self) -> Option<u32> {
+    /// Returns the id of the node to which the command first connected.
+    pub fn entry_node(&self) -> u32 {
         self.entry_node
     }
 
@@ -154,46 +107,21 @@ impl ClusterMembersClient {
         member: &ClusterMemberEndpoint,
         request: &impl AsyncFn(Client) -> Result<T, ClientError>,
     ) -> ClusterMemberQueryResult<T> {
-        let failed =
-            |error: MemberRequestError| ClusterMemberQueryResult::Failed(error.into_reason());
-        if Some(member.id) == self.entry_node {
-            let pending_response = async {
-                request(self.entry.clone())
-                    .await
-                    .map_err(|error| MemberRequestError::new(&error, false))
-            };
-            return within(RELAYED_TIMEOUT, pending_response)
-                .await
-                .map_or_else(failed, ClusterMemberQueryResult::Response);
+        if member.id == self.entry_node {
+            let response = async { request(self.entry.clone()).await.map_err(describe) };
+            return within(RELAYED_TIMEOUT, response).await;
         }
         let direct = async {
             let client = Client::connect(&member.rpc_addr, self.options.clone()).await;
-            let client = client.map_err(|error| MemberRequestError::new(&error, false))?;
-            self.verify_and_request(client, member, request).await
+            self.verify_and_request(client.map_err(describe)?, member, request).await
         };
-        let direct_error = match within(DIRECT_TIMEOUT, direct).await {
-            Ok(response) => return ClusterMemberQueryResult::Response(response),
-            Err(error) => error,
-        };
+        if let Ok(response) = within(DIRECT_TIMEOUT, direct).await {
+            return Ok(response);
+        }
         // The direct request failed, so relay it through the entry node. Do so even after an error response, because
         // from this machine the member's address may lead to a node of another cluster.
-        if self.entry_relays {
-            let relayed =
-                self.verify_and_request(self.entry.clone().through(member.id), member, request);
-            match within(RELAYED_TIMEOUT, relayed).await {
-                Ok(response) => return ClusterMemberQueryResult::Response(response),
-                Err(MemberRequestError::DeniedByOldNode(_)) => {}
-                Err(error) => return failed(error),
-            }
-        }
-        match direct_error {
-            MemberRequestError::NotReached(reason) => {
-                ClusterMemberQueryResult::NotQueried(format!(
-                    "{reason}; a node of an earlier release prevents querying it through another node"
-                ))
-            }
-            error => failed(error),
-        }
+        let relay = self.entry.clone().through(member.id);
+        within(RELAYED_TIMEOUT, self.verify_and_request(relay, member, request)).await
     }
 
     /// Verifies that `client` reaches the expected member, and then sends the request.
@@ -202,25 +130,26 @@ impl ClusterMembersClient {
         mut client: Client,
         member: &ClusterMemberEndpoint,
         request: &impl AsyncFn(Client) -> Result<T, ClientError>,
-    ) -> Result<T, MemberRequestError> {
-        let there = client
-            .metadata(Vec::new())
-            .await
-            .map_err(|error| MemberRequestError::new(&error, true))?;
-        let is_old = there.node == 0;
-        if there.cluster_id != self.cluster_id || !(is_old || there.node == member.id) {
-            let reason = format!("another node responds at {}", member.rpc_addr);
-            return Err(MemberRequestError::NotReached(reason));
+    ) -> ClusterMemberQueryResult<T> {
+        let there = client.metadata(Vec::new()).await.map_err(describe)?;
+        if there.cluster_id != self.cluster_id || there.node != member.id {
+            return Err(format!("another node responds at {}", member.rpc_addr));
         }
-        request(client).await.map_err(|error| MemberRequestError::new(&error, is_old))
+        request(client).await.map_err(describe)
+    }
+}
+
+fn describe(error: ClientError) -> String {
+    match error {
+        ClientError::Refused(refusal) => refusal.message,
+        error => with_causes(&error),
     }
 }
 
 async fn within<T>(
     time: Duration,
-    pending_response: impl Future<Output = Result<T, MemberRequestError>>,
-) -> Result<T, MemberRequestError> {
-    timeout(time, pending_response).await.unwrap_or_else(|_| {
-        Err(MemberRequestError::NotReached(format!("no response within {} s", time.as_secs())))
-    })
+    response: impl Future<Output = ClusterMemberQueryResult<T>>,
+) -> ClusterMemberQueryResult<T> {
+    let response = timeout(time, response).await;
+    response.unwrap_or_else(|_| Err(format!("no response within {} s", time.as_secs())))
 }

@@ -71,12 +71,6 @@ impl NodeNamesById {
     }
 }
 
-/// Returns the name of the node that responded, or its `id` if the name is empty. Older nodes report only the id of
-/// their data directory.
-pub fn name_or_id<'a>(name: &'a str, id: &'a str) -> &'a str {
-    if name.is_empty() { id } else { name }
-}
-
 #[cfg(test)]
 impl NodeNamesById {
     /// Returns example names in which node 1 is `n1`, node 2 is `n3`, and no other node is known.

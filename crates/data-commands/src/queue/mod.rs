@@ -259,13 +259,8 @@ fn settle(
 ) -> Result<(), Failure> {
     let messages = ids.iter().map(|id| pb::SettledMessage { id: id.clone(), ..template.clone() });
     let request = pb::SettleRequest { messages: messages.collect() };
-    let pb::SettleResponse { settled, stores_errors } =
+    let pb::SettleResponse { settled, .. } =
         send_idempotent(common, async |queue| queue.settle(request.clone()).await)?;
-    if !template.error.is_empty() && !stores_errors {
-        eprintln!(
-            "warning: the error was not stored: a node runs an earlier release. `duramen node list` shows the nodes"
-        );
-    }
     let without_effect = ids.iter().zip(&settled).filter(|(_, settled)| !**settled);
     for (id, _) in without_effect {
         eprintln!("note: no effect on {id}: it is done, or its lease has expired");

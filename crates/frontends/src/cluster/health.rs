@@ -27,7 +27,6 @@ pub trait HealthApi: Send + Sync + fmt::Debug {
 pub fn status(view: &ClusterView, health: &dyn HealthApi) -> pb::ClusterStatus {
     let mut status = view.status();
     status.node_problems = health.problems();
-    status.reports_node_problems = true;
     status.shared_settings = health.shared_settings();
     status.troubles.extend(status.node_problems.iter().map(|problem| problem.sentence.clone()));
     status.healthy = status.troubles.is_empty();

@@ -13,7 +13,7 @@ use duramen_api::control::{ControlApi, ControlError, until_complete};
 use duramen_api::leadership::Leadership;
 use duramen_api::presence::{Connections, PresenceBoard, Seen};
 use duramen_api::topics::CATALOGUE_RETRY_AFTER;
-use duramen_client::wire::notes::add_notes;
+use duramen_client::wire::notes::notes;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Gate;
 use duramen_metadata::cluster::planner::PlannerInputs;
@@ -262,8 +262,7 @@ impl ClusterView {
             let leads = leaders.get(id).copied().unwrap_or_default();
             self.node(&catalogue, *id, node, leads)
         });
-        let problems: Vec<String> =
-            self.troubles(&catalogue).into_iter().map(|trouble| trouble.sentence).collect();
+        let problems = self.describe_problems(&catalogue);
         let mut status = pb::ClusterStatus {
             cluster_id: catalogue.cluster_id.clone(),
             node: self.control.node().map_or(0, |node| node.0),
@@ -282,10 +281,10 @@ impl ClusterView {
             notes: Vec::new(),
             backup_age_ms: None,
             node_problems: Vec::new(),
-            reports_node_problems: false,
+            reports_node_problems: true,
             shared_settings: Default::default(),
         };
-        add_notes(&mut status);
+        status.notes = notes(&status);
         status.notes.extend(self.wrong_clocks().into_iter().map(|(_, sentence)| sentence));
         status.notes.extend(snapshot.overrides().maintenance().keys().map(|node| {
             format!(

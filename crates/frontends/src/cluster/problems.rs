@@ -2,9 +2,10 @@
 
 use crate::cluster::{ClusterView, gossip_state_name};
 use duramen_api::presence::Seen;
+use duramen_client::wire::notes::{merge_partitions, partition_problem};
 use duramen_metadata::cluster::view::ClusterSnapshot;
 use duramen_metadata::cluster::{Catalogue, Node, NodeState, Placement, Replica, ReplicaState};
-use duramen_model::released_texts::health::{NOT_THERE, THIS_NODE, partition_problem};
+use duramen_model::released_texts::status::{NOT_THERE, THIS_NODE};
 use duramen_model::{GroupId, ReplicaId};
 use duramen_observe::alerts::kinds::{
     Kind, NO_LEADER, NO_MAJORITY, NODE_LOST, NOT_READY, TOO_FEW_REPLICAS,
@@ -26,9 +27,40 @@ fn partition_symptom(kind: &'static Kind, name: String, sentence: String) -> Sym
     Symptom { kind, part: Part::Partition(name), sentence, advice }
 }
 
+/// A problem of one partition.
+struct PartitionProblem {
+    kind: &'static Kind,
+    name: String,
+    /// The text that follows "has" in the message.
+    what: String,
+}
+
 impl ClusterView {
     /// Returns the cluster's problems.
     pub fn troubles(&self, catalogue: &Catalogue) -> Vec<Symptom> {
+        let mut of_partitions = Vec::new();
+        let mut symptoms = self.find_problems(catalogue, &mut of_partitions);
+        symptoms.extend(of_partitions.into_iter().map(|PartitionProblem { kind, name, what }| {
+            let sentence = partition_problem(&name, &what);
+            partition_symptom(kind, name, sentence)
+        }));
+        symptoms
+    }
+
+    /// Describes the cluster's problems. Partitions with the same problem share a sentence.
+    pub(super) fn describe_problems(&self, catalogue: &Catalogue) -> Vec<String> {
+        let mut of_partitions = Vec::new();
+        let symptoms = self.find_problems(catalogue, &mut of_partitions);
+        let merged = merge_partitions(of_partitions.into_iter().map(|it| (it.name, it.what)));
+        symptoms.into_iter().map(|symptom| symptom.sentence).chain(merged).collect()
+    }
+
+    /// Returns the problems of the nodes and the controller, and adds those of the partitions to `of_partitions`.
+    fn find_problems(
+        &self,
+        catalogue: &Catalogue,
+        of_partitions: &mut Vec<PartitionProblem>,
+    ) -> Vec<Symptom> {
         if !catalogue.is_founded() {
             return vec![not_ready(
                 "is not a member of a cluster yet: `duramen explain node` or its log \
@@ -55,7 +87,7 @@ impl ClusterView {
         }
         let snapshot = self.snapshot(catalogue);
         self.add_node_problems(catalogue, &snapshot, &mut problems);
-        self.add_group_problems(catalogue, &snapshot, &mut problems);
+        self.add_group_problems(catalogue, &snapshot, &mut problems, of_partitions);
         problems
     }
 
@@ -96,6 +128,7 @@ impl ClusterView {
         catalogue: &Catalogue,
         snapshot: &ClusterSnapshot,
         problems: &mut Vec<Symptom>,
+        of_partitions: &mut Vec<PartitionProblem>,
     ) {
         let voters = &catalogue.controller.voters;
         // A mirror has no controller.
@@ -113,8 +146,7 @@ impl ClusterView {
             let mut add = |kind, what: String| {
                 let number = group.partition().map_or(0, |(_, number)| number);
                 let name = format!("{topic_name}/{number}");
-                let sentence = partition_problem(&name, &what);
-                problems.push(partition_symptom(kind, name, sentence));
+                of_partitions.push(PartitionProblem { kind, name, what });
             };
             if users.recoveries().is_frozen(group) {
                 add(

@@ -13,7 +13,6 @@ use duramen_api::groups::{
 };
 use duramen_metadata::access::{Action, Denied, Named};
 use duramen_model::TopicName;
-use duramen_model::released_texts::NOT_PERMITTED;
 use std::sync::Arc;
 
 /// Returns the permissions to pass to the coordinator with each of this client's requests.
@@ -68,7 +67,7 @@ impl GroupClientPermissions for CallerAuthorizer {
 
     fn check_named(&self, action: Action, named: Named, name: &str) -> Result<(), GroupError> {
         CallerAuthorizer::check_named(self, action, named, name).map_err(|denied| match denied {
-            Denied::Forbidden { .. } => GroupError::Denied(denied.to_string()),
+            Denied::Forbidden { .. } => denial(&denied),
             denied => group_error(denied),
         })
     }
@@ -82,14 +81,18 @@ impl GroupClientPermissions for CallerAuthorizer {
     }
 }
 
+fn denial(denied: &Denied) -> GroupError {
+    GroupError::Denied { message: denied.to_string(), detailed_reason: denied.detailed_reason() }
+}
+
 fn group_error(denied: Denied) -> GroupError {
     match denied {
         Denied::NotKnownYet { .. } => GroupError::PolicyUnknown(denied.to_string()),
         // Omit the topic's name, because the client may not be allowed to know it. The audit log records it.
-        Denied::Forbidden { subject, reason: None, .. } => GroupError::Denied(format!(
-            "{subject}{NOT_PERMITTED}consume a topic that this request to the group concerns; \
+        Denied::Forbidden { subject, reason: None, .. } => GroupError::missing_permission(format!(
+            "{subject} not permitted to consume a topic that this request to the group concerns; \
              `duramen audit tail` names it"
         )),
-        denied => GroupError::Denied(denied.to_string()),
+        denied => denial(&denied),
     }
 }

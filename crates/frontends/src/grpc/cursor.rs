@@ -10,7 +10,6 @@ use duramen_api::partition::{Isolation, Partition, PartitionApi, until_stable};
 use duramen_api::readers::{Gone, Reader, ReaderWait};
 use duramen_metadata::access::{Action, Denied};
 use duramen_metadata::cluster::Flow;
-use duramen_model::released_texts::WAS_DELETED;
 use duramen_model::{DetailedReason, Offset};
 use tokio::sync::watch;
 
@@ -93,7 +92,7 @@ impl PartitionReadCursor {
         match self.reader.as_ref().and_then(Reader::gone) {
             None => Ok(()),
             Some(Gone::Deleted) => {
-                let message = format!("the topic {:?}{WAS_DELETED}", self.topic);
+                let message = format!("the topic {:?} was deleted", self.topic);
                 Err(Refusal::not_found(message).with_detailed_reason(DetailedReason::TopicDeleted))
             }
             Some(Gone::Replaced) => Err(Refusal::partition_stopped()),

@@ -24,7 +24,6 @@ use duramen_api::topics::ClusterTopology;
 use duramen_client::wire::convert::{AUDIT_KEY, record_from_duramen};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::{Action, Denied};
-use duramen_model::released_texts::WAS_DELETED;
 use duramen_model::{Clock, DetailedReason};
 use std::sync::Arc;
 use std::time::Duration;
@@ -75,7 +74,7 @@ impl DuramenLogService {
         let is_same = request.topic_id == topic_id || request.topic_id == 0 || topic_id == 0;
         if !is_same {
             let message = format!(
-                "the topic {:?} that was read before{WAS_DELETED}, and another one has its name now",
+                "the topic {:?} that was read before was deleted, and another one has its name now",
                 request.topic
             );
             return Err(

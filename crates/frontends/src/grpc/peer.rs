@@ -14,7 +14,9 @@ use crate::storage::compaction::CompactionApi;
 use crate::storage::integrity::IntegrityApi;
 use crate::transactions::peer_service;
 use duramen_api::addresses::{AddressChanges, Addresses, LocalIdentity, MemberState};
-use duramen_api::control::{Answered, ControlApi, ControlError, Joined, NodeJoinRequest};
+use duramen_api::control::{
+    Answered, ControlApi, ControlError, Joined, KnownMember, NodeJoinRequest,
+};
 use duramen_api::end_offsets::EndOffsetsApi;
 use duramen_api::groups::GroupsApi;
 use duramen_api::groups::TopicPartition;
@@ -29,7 +31,6 @@ use duramen_client::wire::peer::{
 };
 use duramen_metadata::cluster::view::NodeStatusReport;
 use duramen_metadata::cluster::{NodeReport, Rejection, RejectionKind};
-use duramen_model::released_texts::GIVEN_UP;
 use duramen_model::{
     Clock, DetailedReason, Feature, GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName,
 };
@@ -196,7 +197,7 @@ impl PeerService {
     fn removed_node_status(&self, node: NodeId) -> Status {
         let name = self.name(node);
         if self.deps.control.users().recoveries().lost.contains_key(&node) {
-            let refusal = Refusal::not_found(format!("{name}{GIVEN_UP}"));
+            let refusal = Refusal::not_found(format!("{name} was given up as lost"));
             return refusal.with_detailed_reason(DetailedReason::NodeGivenUp).into();
         }
         Status::not_found(format!(
@@ -514,11 +515,11 @@ impl Peer for DrainablePeerService {
                 node: node.0,
                 members: members
                     .into_iter()
-                    .map(|(node, uuid, rpc_addr)| pb::Member {
+                    .map(|KnownMember { node, uuid, rpc_addr, name }| pb::Member {
                         node: node.0,
                         uuid,
                         rpc_addr,
-                        name: self.service.deps.addresses.name_of(node).unwrap_or_default(),
+                        name,
                     })
                     .collect(),
             },
@@ -537,7 +538,7 @@ impl Peer for DrainablePeerService {
                 sanitize_text(&cluster_id),
                 me.cluster_id
             );
-            let rejection = Rejection { kind: RejectionKind::Foreign, message };
+            let rejection = Rejection::new(RejectionKind::Foreign, message);
             return Err(Refusal::from(ControlError::from(rejection)).into());
         }
         // Only a member may change the catalogue.

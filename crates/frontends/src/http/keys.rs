@@ -40,7 +40,7 @@ pub struct GetKeyQuery {
     stale: bool,
 }
 
-/// The query parameters that make a write idempotent. They are not headers, because older nodes would ignore those.
+/// The query parameters that make a write idempotent.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct WriteKeyQuery {

@@ -2,7 +2,6 @@
 
 use super::errors::{Code, append_error_code, outcome_of};
 use bytes::Bytes;
-use duramen_api::append::AppendError;
 use duramen_api::partition::{FaultKind, Partition, PartitionApi, ProduceError, RecordFault};
 use duramen_model::batch::{self, BatchError};
 use duramen_observe::metrics::Outcome;
@@ -37,7 +36,7 @@ impl BatchRejection {
     }
 
     /// Creates the error for batches that a partition rejected when they were proposed.
-    pub fn of_batches(error: AppendError, partition: &Partition, raw: &Bytes) -> Self {
+    pub fn of_batches(error: ProduceError, partition: &Partition, raw: &Bytes) -> Self {
         let refusal = Self::from(error);
         match refusal.code {
             // The batch was corrupted in transit. This code makes clients resend it.
@@ -77,10 +76,10 @@ impl BatchRejection {
     }
 }
 
-impl From<AppendError> for BatchRejection {
-    fn from(error: AppendError) -> Self {
+impl From<ProduceError> for BatchRejection {
+    fn from(error: ProduceError) -> Self {
         let room_after = match error {
-            AppendError::Other(ProduceError::Overloaded { retry_after, .. }) => Some(retry_after),
+            ProduceError::Overloaded { retry_after, .. } => Some(retry_after),
             _ => None,
         };
         Self {

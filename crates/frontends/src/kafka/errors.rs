@@ -1,7 +1,6 @@
 //! Maps typed errors to Kafka error codes. The code alone determines whether a client refreshes its metadata, retries
 //! the batch or gives up. `docs/reference/kafka-protocol.md` has the table.
 
-use duramen_api::append::AppendError;
 use duramen_api::control::ControlError;
 use duramen_api::partition::{ProduceError, ReadError, SequenceFault};
 use duramen_api::producers::TransactionFault;
@@ -44,21 +43,15 @@ pub fn topic_error_code(error: &TopicError) -> Code {
 }
 
 /// Returns the Kafka error code for a failed append. The code is a retriable one whenever a retry could succeed.
-pub fn append_error_code(error: &AppendError) -> Code {
+pub fn append_error_code(error: &ProduceError) -> Code {
     match error {
-        AppendError::InvalidTimestamp { .. } => Code::InvalidTimestamp,
-        AppendError::Transaction { fault, .. } => match fault {
+        ProduceError::Invalid { .. } | ProduceError::RejectedByPlugin { .. } => Code::InvalidRecord,
+        ProduceError::InvalidTimestamp { .. } => Code::InvalidTimestamp,
+        ProduceError::Transaction { fault, .. } => match fault {
             // This code makes the client retry, and the retry adds the partition to the transaction.
             TransactionFault::NotEnlisted => Code::NotEnoughReplicas,
             TransactionFault::Ended | TransactionFault::Conflict => Code::InvalidTxnState,
         },
-        AppendError::Other(error) => produce_error_code(error),
-    }
-}
-
-fn produce_error_code(error: &ProduceError) -> Code {
-    match error {
-        ProduceError::Invalid { .. } => Code::InvalidRecord,
         // This code makes clients split the batch.
         ProduceError::TooLarge { .. } => Code::MessageTooLarge,
         // The partition stayed overloaded until the request timed out. This code makes clients retry without refreshing

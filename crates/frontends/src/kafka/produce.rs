@@ -19,7 +19,7 @@ use super::table::{KafkaApiSpec, KafkaResponseFuture, RequestStartFuture};
 use super::topics::RequestTopicRef;
 use super::transactions::transactional_producer;
 use bytes::Bytes;
-use duramen_api::append::{AppendError, AppendRequest};
+use duramen_api::append::AppendRequest;
 use duramen_api::control::ControlApi;
 use duramen_api::partition::{Ack, PartitionApi, PendingAck, ProduceError};
 use duramen_api::topics::LocalOrRemotePartition;
@@ -445,10 +445,10 @@ async fn wait_for_ack(
     let mut stored = match proposed {
         Ok(mut pending) => tokio::select! {
             biased;
-            stored = poll_fn(|cx| pending.poll_outcome(cx)) => {
+            stored = poll_fn(|cx| pending.poll_with_faults(cx)) => {
                 stored.map_err(|(error, faults)| BatchRejection::from(error).with_record_errors(faults))
             }
-            () = deadline => Err(AppendError::Other(ProduceError::Deadline).into()),
+            () = deadline => Err(ProduceError::Deadline.into()),
         },
         Err(refusal) => Err(refusal),
     };

@@ -215,7 +215,7 @@ pub async fn authenticate_raw(
 pub async fn until_invalid(auth: &CallerAuthorizer) -> Denied {
     while let Some(left) = auth.token_lifetime() {
         if auth.has_expired_token() {
-            return Denied::Unauthenticated(TokenError::Expired.to_string());
+            return Denied::token_rejected(TokenError::Expired.to_string());
         }
         let pause = if left.is_zero() { EXPIRY_CHECK_INTERVAL } else { left };
         tokio::time::sleep(pause.min(EXPIRY_CHECK_INTERVAL)).await;
@@ -316,7 +316,9 @@ impl KafkaSession {
                     was_limited = true;
                     tokio::time::sleep(retry_after).await;
                 }
-                Err(denied @ Denied::Unauthenticated(_)) if was_limited && pending.is_some() => {
+                Err(denied @ Denied::Unauthenticated { .. })
+                    if was_limited && pending.is_some() =>
+                {
                     tokio::time::sleep_until(until.min(started_at + SCRAM_REJECTION_DELAY)).await;
                     return Err(denied);
                 }

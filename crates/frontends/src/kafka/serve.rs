@@ -380,7 +380,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
         let auth = &self.session.auth;
         let allowed = auth.check_is_client().and_then(|()| auth.check_required_access(api.needed));
         allowed.map_err(|denied| match denied {
-            Denied::Unauthenticated(_) if auth.caller().subject.is_none() => {
+            Denied::Unauthenticated { .. } if auth.caller().subject.is_none() => {
                 FatalRequestError::Invalid(NOT_AUTHENTICATED.into())
             }
             denied => FatalRequestError::denied(&denied),

@@ -16,7 +16,7 @@ pub struct AuthDenialCounters {
 
 fn reason(denied: &Denied) -> &'static str {
     REASONS[match denied {
-        Denied::Unauthenticated(_) => 0,
+        Denied::Unauthenticated { .. } => 0,
         Denied::Forbidden { .. } => 1,
         Denied::OnlyNode => 2,
         Denied::NotNode { .. } => 3,

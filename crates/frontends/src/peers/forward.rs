@@ -253,7 +253,7 @@ fn reject_largest(unread: &mut VecDeque<QueuedForwardRequest>, status: &Status) 
     if let Some(job) = largest.and_then(|index| unread.remove(index)) {
         let message =
             format!("the leader of {} rejects the request: {}", job.partition, status.message());
-        job.ack_sender.send(Err(ProduceError::TooLarge { message }));
+        job.ack_sender.send(Err(ProduceError::too_large(message)));
     }
 }
 

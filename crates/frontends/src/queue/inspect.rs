@@ -10,7 +10,6 @@ use duramen_api::queue::{
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Action;
 use duramen_model::DetailedReason;
-use duramen_model::released_texts::MESSAGE;
 
 /// The maximum number of shard queries that one `ListMessages` request makes while the results are empty. It then
 /// responds with a cursor, from which the client continues.
@@ -138,7 +137,7 @@ impl QueueRouter {
         let id = message_id(&request.id)?;
         if let Some(named) = named.filter(|named| named.id != id.namespace()) {
             let name = named.name;
-            let message = format!("{MESSAGE}{id} does not belong to the namespace {name}");
+            let message = format!("message {id} does not belong to the namespace {name}");
             return Err(
                 Refusal::not_found(message).with_detailed_reason(DetailedReason::QueueMessage)
             );

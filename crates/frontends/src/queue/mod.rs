@@ -37,7 +37,6 @@ use duramen_client::partition_of_key;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Action;
 use duramen_metadata::injected::{InjectedBug, is_injected};
-use duramen_model::released_texts::{BUT_THIS_NODES, NO_TOPIC};
 use duramen_model::{Clock, DetailedReason, Payload, TopicName};
 use duramen_observe::{TraceContext, Tracer};
 use futures_util::future::join_all;
@@ -95,7 +94,7 @@ fn namespace_change_refusal(error: QueueError, verb: &str) -> Refusal {
         return error.into();
     }
     let message = format!(
-        "the namespace was {verb}{BUT_THIS_NODES}catalogue does not show it: run `duramen queue \
+        "the namespace was {verb}, but this node's catalogue does not show it: run `duramen queue \
          namespace list` at another node"
     );
     Refusal::unavailable(message).with_detailed_reason(DetailedReason::NotApplied)
@@ -343,13 +342,11 @@ impl QueueRouter {
                 done.map(|done| (places, done))
             });
         }
-        let mut stores_errors = true;
         for response in join_all(settling).await {
             let (places, done) = response?;
-            stores_errors &= done.stores_errors;
             places.into_iter().zip(done.settled).for_each(|(place, done)| settled[place] = done);
         }
-        Ok(pb::SettleResponse { settled, stores_errors })
+        Ok(pb::SettleResponse { settled, stores_errors: true })
     }
 
     /// Resolves the topic and partition of the record that a worker appends as a message's result, and checks that the
@@ -363,7 +360,7 @@ impl QueueRouter {
         let name = client.permissions.check_for(&client.on_behalf_of, Action::Produce, topic)?;
         let target = self.find_after_catch_up(|| self.queue.result_topic(topic)).await?;
         let (number, partitions) = target.ok_or_else(|| {
-            Refusal::not_found(format!("{NO_TOPIC} {topic:?} to append a result to"))
+            Refusal::not_found(format!("there is no topic {topic:?} to append a result to"))
                 .with_detailed_reason(DetailedReason::UnknownTopic)
         })?;
         let by_key = || key.as_ref().map_or(0, |key| partition_of_key(key, partitions));

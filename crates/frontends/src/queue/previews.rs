@@ -9,7 +9,6 @@ use crate::refusal::Refusal;
 use duramen_api::queue::QueueError;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::DetailedReason;
-use duramen_model::released_texts::NO_OTHER_SHARD_READY;
 use futures_util::future::{BoxFuture, join, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use std::sync::Arc;
@@ -89,7 +88,7 @@ impl QueueRouter {
         }
         let away = silent.first().map(|shard| {
             let message = format!(
-                "shard {shard} does not respond, and {NO_OTHER_SHARD_READY}: retry in a moment"
+                "shard {shard} does not respond, and the others have no message ready: retry in a moment"
             );
             Refusal::unavailable(message).with_detailed_reason(DetailedReason::ShardUnavailable)
         });

@@ -3,8 +3,9 @@
 use super::{DENIED, NOT_LEADER, Refusal, outcome_of};
 use crate::peers::forward::RETRY_AFTER;
 use duramen_api::partition::{LeaderHint, ProduceError, SequenceFault};
+use duramen_api::producers::TransactionFault;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_model::{DetailedReason, NodeId, Term};
+use duramen_model::{DetailedReason, NodeId, Term, released_texts};
 use duramen_observe::metrics::Outcome;
 use std::time::Duration;
 use tonic::{Code, Status};
@@ -74,13 +75,17 @@ pub(crate) fn produce_error(error: pb::Error) -> ProduceError {
         (false, true) => SequenceFault::Fenced,
         (false, false) => SequenceFault::Gap,
     };
+    let detailed_reason =
+        released_texts::detailed_reason(error.detailed_reason.as_deref(), &message);
     // Older nodes send no reason, so a missing reason maps to the most common error for each code.
     match (code, error.reason.as_str()) {
-        (_, "TOO_LARGE") => ProduceError::TooLarge { message },
+        (_, "TOO_LARGE") => ProduceError::TooLarge { message, detailed_reason },
         (_, "READ_ONLY") => ProduceError::ReadOnly { message },
         (_, "STOPPED" | "STOPPING") => ProduceError::Stopped { message },
-        (Code::InvalidArgument, _) => ProduceError::Invalid { message },
-        (Code::PermissionDenied | Code::Unauthenticated, _) => ProduceError::Denied { message },
+        (Code::InvalidArgument, _) => invalid_request_error(message, detailed_reason),
+        (Code::PermissionDenied, _) => ProduceError::Denied { message, detailed_reason },
+        // The rejected credentials are this node's, so the client must not be told to check its own.
+        (Code::Unauthenticated, _) => ProduceError::Denied { message, detailed_reason: None },
         (Code::FailedPrecondition, _) => ProduceError::Sequence { message, fault },
         (Code::ResourceExhausted, "DISK_FULL" | "") if retry_after_ms == 0 => {
             ProduceError::DiskFull { message }
@@ -95,6 +100,20 @@ pub(crate) fn produce_error(error: pb::Error) -> ProduceError {
     }
 }
 
+fn invalid_request_error(message: String, detailed_reason: Option<DetailedReason>) -> ProduceError {
+    let fault = match detailed_reason {
+        Some(DetailedReason::NotEnlisted) => TransactionFault::NotEnlisted,
+        Some(DetailedReason::TransactionEnded) => TransactionFault::Ended,
+        Some(DetailedReason::TransactionConflict) => TransactionFault::Conflict,
+        Some(DetailedReason::InvalidTimestamp) => {
+            return ProduceError::InvalidTimestamp { message };
+        }
+        Some(DetailedReason::Plugin) => return ProduceError::RejectedByPlugin { message },
+        _ => return ProduceError::Invalid { message },
+    };
+    ProduceError::Transaction { message, fault }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -105,9 +124,20 @@ mod tests {
         let retry_after = Duration::from_millis(7);
         let leader = LeaderHint { node: NodeId(2), rpc_addr: "n2:8400".into(), term: Term(5) };
         let sequence = |fault| ProduceError::Sequence { message: message(), fault };
+        let transaction = |fault| ProduceError::Transaction { message: message(), fault };
+        let denied = |detailed_reason| ProduceError::Denied { message: message(), detailed_reason };
+        let of_record = Some(DetailedReason::RecordTooLarge);
         vec![
             ProduceError::Invalid { message: message() },
-            ProduceError::TooLarge { message: message() },
+            // What a client or a plugin has put into a message must not decide its kind.
+            ProduceError::Invalid { message: "the transaction has ended: or not".into() },
+            ProduceError::InvalidTimestamp { message: message() },
+            transaction(TransactionFault::NotEnlisted),
+            transaction(TransactionFault::Ended),
+            transaction(TransactionFault::Conflict),
+            ProduceError::RejectedByPlugin { message: message() },
+            ProduceError::TooLarge { message: message(), detailed_reason: of_record },
+            ProduceError::too_large(message()),
             ProduceError::Overloaded { message: message(), retry_after },
             ProduceError::Restarting { message: message(), retry_after },
             ProduceError::Quarantined { message: message() },
@@ -115,7 +145,8 @@ mod tests {
             ProduceError::NotLeader { message: message(), leader: None },
             ProduceError::NotLeader { message: message(), leader: Some(leader) },
             ProduceError::ReadOnly { message: message() },
-            ProduceError::Denied { message: message() },
+            denied(None),
+            denied(Some(DetailedReason::MissingPermission)),
             sequence(SequenceFault::Gap),
             sequence(SequenceFault::Fenced),
             sequence(SequenceFault::Forgotten),

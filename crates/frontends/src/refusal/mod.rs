@@ -4,7 +4,7 @@
 
 mod forwarded;
 #[cfg(test)]
-mod released_tests;
+mod reason_tests;
 
 pub(super) use forwarded::produce_error;
 
@@ -25,7 +25,7 @@ use duramen_client::wire::convert::leader_keys;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::Denied;
 use duramen_metadata::cluster::RejectionKind;
-use duramen_model::{DetailedReason, released_texts};
+use duramen_model::DetailedReason;
 use duramen_observe::metrics::Outcome;
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -82,20 +82,10 @@ impl Refusal {
         }
     }
 
-    /// Sets the detailed reason. The error's message must contain the text that `released_texts` defines for that
-    /// reason, because older clients recognise the error by its text.
+    /// Sets the detailed reason.
     #[must_use]
     pub fn with_detailed_reason(self, reason: DetailedReason) -> Self {
         Self { detailed_reason: Some(reason), ..self }
-    }
-
-    /// Sets the detailed reason to the one among `candidates` whose text the message matches. This is for public error
-    /// types that cannot gain a field for the reason without breaking compatibility.
-    ///
-    /// Never pass `Forbidden` as a candidate. Its message looks the same as a `MissingPermission` message about a name
-    /// that contains `": "`.
-    fn infer_detailed_reason(self, candidates: &[DetailedReason]) -> Self {
-        Self { detailed_reason: released_texts::recognise(&self.message, candidates), ..self }
     }
 
     /// Creates the error for an invalid request.
@@ -264,6 +254,7 @@ impl Refusal {
             producer_unknown: self.fault == Some(SequenceFault::Forgotten),
             producer_fenced: self.fault == Some(SequenceFault::Fenced),
             reason: self.reason.into_owned(),
+            detailed_reason: Some(self.detailed_reason.map_or("", DetailedReason::code).into()),
         }
     }
 }
@@ -306,7 +297,10 @@ impl From<Refusal> for Status {
 impl From<ProduceError> for Refusal {
     fn from(error: ProduceError) -> Self {
         let (code, reason) = match &error {
-            ProduceError::Invalid { .. } => (Code::InvalidArgument, "INVALID"),
+            ProduceError::Invalid { .. }
+            | ProduceError::InvalidTimestamp { .. }
+            | ProduceError::Transaction { .. }
+            | ProduceError::RejectedByPlugin { .. } => (Code::InvalidArgument, "INVALID"),
             ProduceError::TooLarge { .. } => (Code::InvalidArgument, "TOO_LARGE"),
             ProduceError::Overloaded { .. } => (Code::ResourceExhausted, "OVERLOADED"),
             ProduceError::Restarting { .. } => (Code::Unavailable, "RESTARTING"),
@@ -325,21 +319,14 @@ impl From<ProduceError> for Refusal {
         let message = error.to_string();
         let retry_after = error.retry_after();
         let definite = error.is_definite();
+        let detailed_reason = error.detailed_reason();
         let (leader, fault) = match error {
             ProduceError::NotLeader { leader, .. } => (leader, None),
             ProduceError::Sequence { fault, .. } => (None, Some(fault)),
             _ => (None, None),
         };
-        let refusal = Self::new(code, reason, message).infer_detailed_reason(&[
-            DetailedReason::InvalidTimestamp,
-            DetailedReason::NotEnlisted,
-            DetailedReason::TransactionEnded,
-            DetailedReason::TransactionConflict,
-            DetailedReason::Plugin,
-            DetailedReason::RecordTooLarge,
-            DetailedReason::MissingPermission,
-        ]);
-        Self { retry_after, definite, leader, fault, ..refusal }
+        let refusal = Self::new(code, reason, message);
+        Self { retry_after, detailed_reason, definite, leader, fault, ..refusal }
     }
 }
 
@@ -354,8 +341,11 @@ impl From<ReadError> for Refusal {
             ReadError::Elsewhere { .. } => (Code::FailedPrecondition, "ELSEWHERE", None),
             ReadError::Io { .. } => (Code::Internal, "IO", None),
         };
-        let refusal = Self { retry_after, ..Self::new(code, reason, error.to_string()) };
-        refusal.infer_detailed_reason(&[DetailedReason::InObjectStore])
+        let detailed_reason = match error {
+            ReadError::Unavailable { detailed_reason, .. } => detailed_reason,
+            _ => None,
+        };
+        Self { retry_after, detailed_reason, ..Self::new(code, reason, error.to_string()) }
     }
 }
 
@@ -365,7 +355,7 @@ impl From<KeyValueRequestError> for Refusal {
             KeyValueRequestError::Read(error) => error.into(),
             KeyValueRequestError::Produce(error) => error.into(),
             KeyValueRequestError::InTransaction { retry_after } => {
-                ReadError::Unavailable { message: error.to_string(), retry_after }.into()
+                ReadError::unavailable(error.to_string(), retry_after).into()
             }
             KeyValueRequestError::NoConditions(reason) => Self::failed_precondition(reason),
             KeyValueRequestError::TooLarge => {
@@ -393,7 +383,7 @@ impl From<ObserveError> for Refusal {
 impl From<Denied> for Refusal {
     fn from(denied: Denied) -> Self {
         let (code, reason, retry_after) = match &denied {
-            Denied::Unauthenticated(_) => (Code::Unauthenticated, "UNAUTHENTICATED", None),
+            Denied::Unauthenticated { .. } => (Code::Unauthenticated, "UNAUTHENTICATED", None),
             Denied::Forbidden { .. } | Denied::OnlyNode | Denied::NotNode { .. } => {
                 (Code::PermissionDenied, DENIED, None)
             }
@@ -404,20 +394,8 @@ impl From<Denied> for Refusal {
                 (Code::Unavailable, "POLICY_NOT_KNOWN_YET", Some(CATALOGUE_RETRY_AFTER))
             }
         };
-        let refusal = Self { retry_after, ..Self::new(code, reason, denied.to_string()) };
-        match denied {
-            Denied::Unauthenticated(_) => {
-                refusal.infer_detailed_reason(&[DetailedReason::Token, DetailedReason::Password])
-            }
-            Denied::NotKnownYet { .. } => {
-                refusal.infer_detailed_reason(&[DetailedReason::ProviderKey])
-            }
-            Denied::Forbidden { reason: None, .. } => {
-                refusal.with_detailed_reason(DetailedReason::MissingPermission)
-            }
-            Denied::Forbidden { .. } => refusal.with_detailed_reason(DetailedReason::Forbidden),
-            _ => refusal,
-        }
+        let detailed_reason = denied.detailed_reason();
+        Self { retry_after, detailed_reason, ..Self::new(code, reason, denied.to_string()) }
     }
 }
 
@@ -466,7 +444,7 @@ impl From<RoutedAppendError> for Refusal {
         match error {
             RoutedAppendError::Quota(error) => error.into(),
             RoutedAppendError::Topic(error) => error.into(),
-            RoutedAppendError::Produce(error) => ProduceError::from(error).into(),
+            RoutedAppendError::Produce(error) => error.into(),
         }
     }
 }
@@ -497,13 +475,10 @@ impl From<ControlError> for Refusal {
             ControlError::Unknown { .. } => (Code::Unknown, "OUTCOME_UNKNOWN"),
             ControlError::Invalid { .. } => (Code::InvalidArgument, "INVALID"),
         };
-        let mut refusal = Self::new(code, reason, message).infer_detailed_reason(&[
-            DetailedReason::UnknownTopic,
-            DetailedReason::UnknownUser,
-            DetailedReason::UnknownQuota,
-            DetailedReason::UnknownAcl,
-            DetailedReason::MissingPermission,
-        ]);
+        let mut refusal = Self::new(code, reason, message);
+        if let ControlError::Rejected(rejection) = &error {
+            refusal.detailed_reason = rejection.detailed_reason;
+        }
         refusal.definite = !matches!(error, ControlError::Unknown { .. });
         if let ControlError::Unavailable { retry_after, .. } = error {
             refusal.retry_after = Some(retry_after);
@@ -516,7 +491,7 @@ impl From<GroupError> for Refusal {
     fn from(error: GroupError) -> Self {
         let (code, reason, retry_after) = match &error {
             GroupError::UnknownGroup => (Code::NotFound, "UNKNOWN_GROUP", None),
-            GroupError::Denied(_) => (Code::PermissionDenied, DENIED, None),
+            GroupError::Denied { .. } => (Code::PermissionDenied, DENIED, None),
             GroupError::PolicyUnknown(_) => {
                 (Code::Unavailable, "POLICY_NOT_KNOWN_YET", Some(CATALOGUE_RETRY_AFTER))
             }
@@ -540,18 +515,13 @@ impl From<GroupError> for Refusal {
             | GroupError::NoGroups { .. }
             | GroupError::Newer => (Code::FailedPrecondition, "NOT_NOW", None),
         };
-        let refusal = Self { retry_after, ..Self::new(code, reason, error.to_string()) };
-        match error {
-            GroupError::UnknownGroup => refusal.with_detailed_reason(DetailedReason::UnknownGroup),
-            GroupError::NonEmptyGroup => {
-                refusal.with_detailed_reason(DetailedReason::GroupNotEmpty)
-            }
-            GroupError::Denied(_) => refusal.infer_detailed_reason(&[
-                DetailedReason::SubscriptionDenied,
-                DetailedReason::MissingPermission,
-            ]),
-            _ => refusal,
-        }
+        let detailed_reason = match error {
+            GroupError::UnknownGroup => Some(DetailedReason::UnknownGroup),
+            GroupError::NonEmptyGroup => Some(DetailedReason::GroupNotEmpty),
+            GroupError::Denied { detailed_reason, .. } => detailed_reason,
+            _ => None,
+        };
+        Self { retry_after, detailed_reason, ..Self::new(code, reason, error.to_string()) }
     }
 }
 
@@ -565,7 +535,9 @@ impl From<QueueError> for Refusal {
             QueueError::NameTaken => (Code::AlreadyExists, "EXISTS"),
             QueueError::Full => (Code::ResourceExhausted, "TOO_MANY"),
             QueueError::DiskFull => (Code::ResourceExhausted, "DISK_FULL"),
-            QueueError::NotNow(_) => (Code::FailedPrecondition, "NOT_NOW"),
+            QueueError::NotNow(_)
+            | QueueError::NotDeadLetter { .. }
+            | QueueError::Leased { .. } => (Code::FailedPrecondition, "NOT_NOW"),
             QueueError::Interrupted => return Self::interrupted(error.to_string()),
             QueueError::Busy | QueueError::ResultsFull | QueueError::NotKnownYet => {
                 return Self::unavailable(error.to_string());
@@ -576,10 +548,12 @@ impl From<QueueError> for Refusal {
             QueueError::UnknownNamespace => {
                 refusal.with_detailed_reason(DetailedReason::UnknownNamespace)
             }
-            QueueError::UnknownMessage(_) | QueueError::InOtherQueue { .. } => {
+            QueueError::UnknownMessage(_)
+            | QueueError::InOtherQueue { .. }
+            | QueueError::NotDeadLetter { .. }
+            | QueueError::Leased { .. } => {
                 refusal.with_detailed_reason(DetailedReason::QueueMessage)
             }
-            QueueError::NotNow(_) => refusal.infer_detailed_reason(&[DetailedReason::QueueMessage]),
             _ => refusal,
         }
     }

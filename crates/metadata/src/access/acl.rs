@@ -6,10 +6,10 @@
 //! becomes a rule for all actions on the object `Read group:shop-*`.
 
 use super::action::{Action, Actions};
-use super::audit::AUDIT_TOPIC;
 use super::policy::{
     ANYONE, Effect, Policy, PolicyError, Rule, is_field, is_object, sanitize_name,
 };
+use duramen_model::AUDIT_TOPIC;
 use std::collections::BTreeSet;
 
 /// The ACL object (the resource pattern) that matches every topic. Unlike `*`, it does not cover the cluster.

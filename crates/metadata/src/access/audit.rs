@@ -6,9 +6,6 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-/// The topic that holds the audit logs of all nodes. Only nodes write to it, and it cannot be deleted while access
-/// control is on.
-pub const AUDIT_TOPIC: &str = duramen_model::released_texts::health::AUDIT_TOPIC;
 /// The placeholder that the audit log's first line uses as the hash of its previous line.
 const BEGINNING: &str = "";
 

@@ -3,12 +3,12 @@
 
 use super::acl::Named;
 use super::action::Action;
-use super::audit::AUDIT_TOPIC;
 use super::evaluator::Evaluator;
 use super::policy::{ANYONE, SUBJECT_BYTES_MAX, TOPIC_BYTES_MAX, is_subject};
 use arc_swap::{ArcSwap, Guard};
 use duramen_model::released_texts::NOT_PERMITTED;
-use duramen_model::{Caller, Clock};
+use duramen_model::released_texts::status::OPEN_TO_ALL;
+use duramen_model::{AUDIT_TOPIC, Caller, Clock, DetailedReason};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -17,16 +17,6 @@ use tokio::sync::watch;
 
 /// The maximum number of authorization decisions that are cached for one stream of requests.
 const DECISIONS_MAX: usize = 8;
-
-/// The text that [`Gate::basis`] returns while access control is off. It must not change, because `duramen acl on`
-/// compares it with the responses of nodes, which may run older versions.
-pub const OPEN_TO_ALL: &str = "everybody may do everything";
-
-/// The warning with which a node ends its description of access control if it cannot authenticate to other nodes. It
-/// must not change, because `duramen acl` looks for it in the responses of nodes.
-pub const CANNOT_FORWARD: &str = "nodes cannot authenticate each other, so they cannot forward \
-    requests, and anyone can pose as a node: set up TLS, or give all nodes the same \
-    --gossip-key-file";
 
 /// The reason why a node rejects requests once its policy has expired.
 pub const STALE_POLICY: &str = "it has not heard for too long (access.stale_after) that its policy \
@@ -67,8 +57,13 @@ pub struct Policies {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
     /// The caller is not authenticated.
-    #[error("{0}")]
-    Unauthenticated(String),
+    #[error("{message}")]
+    Unauthenticated {
+        /// The reason why the caller's credentials were not accepted.
+        message: String,
+        /// Set if a token or a password was rejected.
+        detailed_reason: Option<DetailedReason>,
+    },
     /// The caller is known, but lacks the permission.
     #[error(
         "{subject}{NOT_PERMITTED}{action}{} {object}{}",
@@ -113,13 +108,41 @@ pub enum Denied {
         subject: String,
         /// A description of what the node is waiting for.
         reason: String,
+        /// Set if the node is waiting for a key of the identity provider.
+        detailed_reason: Option<DetailedReason>,
     },
 }
 
 impl Denied {
     /// Returns the denial for anonymous callers, worded as in proglog, the server from *Distributed Services with Go*.
     pub fn nobody() -> Self {
-        Self::Unauthenticated("no transport security being used".into())
+        Self::unauthenticated("no transport security being used")
+    }
+
+    /// Creates the denial for a caller that has presented no usable credentials.
+    pub fn unauthenticated(message: impl Into<String>) -> Self {
+        Self::Unauthenticated { message: message.into(), detailed_reason: None }
+    }
+
+    /// Creates the denial for a rejected token.
+    pub fn token_rejected(message: String) -> Self {
+        Self::Unauthenticated { message, detailed_reason: Some(DetailedReason::Token) }
+    }
+
+    /// Creates the denial for a rejected password.
+    pub fn password_rejected(message: String) -> Self {
+        Self::Unauthenticated { message, detailed_reason: Some(DetailedReason::Password) }
+    }
+
+    /// Returns the specific cause, if clients need to tell it from others with the same status code.
+    pub fn detailed_reason(&self) -> Option<DetailedReason> {
+        match self {
+            Self::Unauthenticated { detailed_reason, .. }
+            | Self::NotKnownYet { detailed_reason, .. } => *detailed_reason,
+            Self::Forbidden { reason: None, .. } => Some(DetailedReason::MissingPermission),
+            Self::Forbidden { .. } => Some(DetailedReason::Forbidden),
+            Self::OnlyNode | Self::NotNode { .. } | Self::TooOften { .. } => None,
+        }
     }
 
     /// Rewords the denial for clients of proglog's API by replacing its object with `*`. proglog has a single log, so
@@ -517,6 +540,7 @@ impl ActiveAccessPolicies {
         self.unknown().map_or_else(Denied::nobody, |reason| Denied::NotKnownYet {
             subject: Caller::nobody().to_string(),
             reason,
+            detailed_reason: None,
         })
     }
 
@@ -524,7 +548,7 @@ impl ActiveAccessPolicies {
         let policies = [&self.policies.cluster, &self.policies.files];
         let subject = caller.to_string();
         if let Some(reason) = self.unknown() {
-            return Denied::NotKnownYet { subject, reason };
+            return Denied::NotKnownYet { subject, reason, detailed_reason: None };
         }
         let reason = self.broken();
         let object = policies.iter().fold(object, |object, policy| match policy {

@@ -18,13 +18,12 @@ mod token;
 pub use acl::{AclResourceType, KafkaAcl, Named, Operation};
 pub use action::{Action, Actions};
 pub use audit::{
-    AUDIT_TOPIC, AuditChainError, AuditEntry, AuditEvent, AuditHashChain, AuditSink,
-    AuditWriteCounts, verify_line,
+    AuditChainError, AuditEntry, AuditEvent, AuditHashChain, AuditSink, AuditWriteCounts,
+    verify_line,
 };
 pub use evaluator::{BrokenPolicy, Evaluator};
 pub use gate::{
-    AuthorizationCache, CANNOT_FORWARD, Denied, Gate, OPEN_TO_ALL, Policies, PolicyState,
-    STALE_POLICY, truncate_object,
+    AuthorizationCache, Denied, Gate, Policies, PolicyState, STALE_POLICY, truncate_object,
 };
 pub use policy::{
     ANYONE, BACKUPS, Effect, Membership, Policy, PolicyError, ROLE_PREFIX, RULES_MAX, Rule,

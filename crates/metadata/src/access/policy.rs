@@ -3,8 +3,7 @@
 
 use super::acl::{ALL_TOPICS, CLUSTER, KafkaAcl};
 use super::action::{Action, Actions};
-use super::audit::AUDIT_TOPIC;
-use duramen_model::Disposition;
+use duramen_model::{AUDIT_TOPIC, Disposition};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -5,7 +5,7 @@ use crate::access::{
     ANYONE, Action, Actions, Denied, Effect, Policy, PolicyError, RULES_MAX, Rule,
 };
 use duramen_model::released_texts::NO_ACL;
-use duramen_model::{Caller, Feature};
+use duramen_model::{Caller, DetailedReason, Feature};
 use serde::{Deserialize, Serialize};
 use std::mem::replace;
 
@@ -105,7 +105,8 @@ impl Access {
         let object = object.to_owned();
         let reason = None;
         let denied = Denied::Forbidden { subject, action, object, reason };
-        Err(Rejection::new(RejectionKind::Denied, denied.to_string()))
+        let detailed_reason = denied.detailed_reason();
+        Err(Rejection { kind: RejectionKind::Denied, message: denied.to_string(), detailed_reason })
     }
 
     /// Applies a change that was stored under the given cluster protocol. A rejected change has no effect.
@@ -144,8 +145,8 @@ impl Access {
             }
             AccessChange::Remove(less) => {
                 if !less.rules.is_subset(&has.rules) || !less.members.is_subset(&has.members) {
-                    return Err(Rejection::new(
-                        RejectionKind::NotFound,
+                    return Err(Rejection::unknown(
+                        DetailedReason::UnknownAcl,
                         format!("{NO_ACL}; nothing was removed"),
                     ));
                 }

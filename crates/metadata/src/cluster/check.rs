@@ -102,10 +102,6 @@ const AGE_UNITS: [(&str, u64); 7] = [
 ];
 
 impl Rejection {
-    pub(super) fn new(kind: RejectionKind, message: impl Into<String>) -> Self {
-        Self { kind, message: message.into() }
-    }
-
     pub(super) fn invalid(message: impl Into<String>) -> Self {
         Self::new(RejectionKind::Invalid, message)
     }

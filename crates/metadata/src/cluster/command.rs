@@ -6,7 +6,8 @@ use super::record::PROTOCOL_MIN;
 use super::restoring::RestoreStep;
 use crate::access::{ANYONE, Action};
 use duramen_model::{
-    Disposition, Feature, GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName,
+    DetailedReason, Disposition, Feature, GroupId, NodeId, Offset, ReplicaId, Term, TopicId,
+    TopicName, released_texts,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -188,12 +189,38 @@ pub enum Outcome {
 
 /// The reason why the catalogue rejected a command. A rejected command changes nothing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[serde(from = "SerializedRejection", into = "SerializedRejection")]
 #[error("{message}")]
 pub struct Rejection {
     /// The kind of rejection.
     pub kind: RejectionKind,
     /// A message that says what is wrong, why, and what to do.
     pub message: String,
+    /// The specific cause, if clients need to tell it from others of the same kind.
+    pub detailed_reason: Option<DetailedReason>,
+}
+
+/// A [`Rejection`] as the controller's leader sends it to the node that has forwarded the command.
+#[derive(Serialize, Deserialize)]
+struct SerializedRejection {
+    kind: RejectionKind,
+    message: String,
+    /// The reason's code, or an empty string. Nodes of 0.5.0 omit the field, and ignore it.
+    detailed_reason: Option<String>,
+}
+
+impl From<Rejection> for SerializedRejection {
+    fn from(Rejection { kind, message, detailed_reason }: Rejection) -> Self {
+        let code = detailed_reason.map_or("", DetailedReason::code);
+        Self { kind, message, detailed_reason: Some(code.into()) }
+    }
+}
+
+impl From<SerializedRejection> for Rejection {
+    fn from(SerializedRejection { kind, message, detailed_reason }: SerializedRejection) -> Self {
+        let detailed_reason = released_texts::detailed_reason(detailed_reason.as_deref(), &message);
+        Self { kind, message, detailed_reason }
+    }
 }
 
 /// The kind of a [`Rejection`].
@@ -214,6 +241,16 @@ pub enum RejectionKind {
 }
 
 impl Rejection {
+    /// Creates a rejection without a detailed reason.
+    pub fn new(kind: RejectionKind, message: impl Into<String>) -> Self {
+        Self { kind, message: message.into(), detailed_reason: None }
+    }
+
+    /// Creates the rejection of a command whose object does not exist. `reason` says which kind of object that is.
+    pub(super) fn unknown(reason: DetailedReason, message: String) -> Self {
+        Self { kind: RejectionKind::NotFound, message, detailed_reason: Some(reason) }
+    }
+
     /// Returns who must handle the error, which is always the caller.
     pub fn disposition(&self) -> Disposition {
         Disposition::TellCaller

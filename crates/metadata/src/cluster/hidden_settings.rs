@@ -1,7 +1,6 @@
 //! Hidden topic settings, which the nodes keep for their own use. Clients can neither see nor set these keys.
 //!
-//! They are settings rather than new fields or commands, because the catalogue's types are part of the stable public
-//! API and cannot be extended.
+//! Stored catalogues hold them as settings, so they cannot become fields without a migration.
 
 use super::catalogue::{Catalogue, TopicSettings};
 use super::check::TopicSettingValueType;

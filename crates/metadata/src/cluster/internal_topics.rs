@@ -10,10 +10,9 @@ use super::check::REPLICATION_MAX;
 use super::command::{Command, Rejection};
 use super::overrides::PlacementOverrides;
 use super::voters::choose_voters;
-use crate::access::AUDIT_TOPIC;
 use crate::coverage_point;
 use crate::injected::{InjectedBug, is_injected};
-use duramen_model::{Feature, GroupId, TopicName};
+use duramen_model::{AUDIT_TOPIC, Feature, GroupId, TopicName};
 
 // Only the internal topics of the following services can have their replication factor changed.
 

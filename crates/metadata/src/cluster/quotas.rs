@@ -5,8 +5,8 @@
 use super::catalogue::Catalogue;
 use super::command::{Rejection, RejectionKind};
 use crate::access::is_subject;
-use duramen_model::Feature;
 use duramen_model::released_texts::{NO_DEFAULT_QUOTA, NO_QUOTA};
+use duramen_model::{DetailedReason, Feature};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -170,7 +170,7 @@ impl UserQuotas {
                     Some(user) => format!("{NO_QUOTA} of {user}"),
                     None => NO_DEFAULT_QUOTA.into(),
                 };
-                return Err(Rejection::new(RejectionKind::NotFound, message));
+                return Err(Rejection::unknown(DetailedReason::UnknownQuota, message));
             }
             QuotaChange::Delete { .. } => ByteRates::default(),
             QuotaChange::Alter { write, read, .. } => ByteRates {

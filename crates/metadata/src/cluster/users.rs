@@ -9,7 +9,7 @@ use super::recovery::Recoveries;
 use crate::access::is_subject;
 use crate::access::scram::{SaltedKeys, Scram, SecretBytes};
 use duramen_model::released_texts::NO_USER;
-use duramen_model::{Feature, GroupId, Offset};
+use duramen_model::{DetailedReason, Feature, GroupId, Offset};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -146,7 +146,7 @@ impl Users {
         let keys = match change {
             UserChange::Delete { .. } if before.is_empty() => {
                 let message = format!("{NO_USER} {name}");
-                return Err(Rejection::new(RejectionKind::NotFound, message));
+                return Err(Rejection::unknown(DetailedReason::UnknownUser, message));
             }
             UserChange::Delete { .. } => Vec::new(),
             UserChange::Alter { seed, .. } if seed.0.len() != SEED_BYTES => {

@@ -35,8 +35,7 @@ const CLIENT_VARIABLES: [&str; 9] = [
     "DURAMEN_HEALTH_CAUGHT_UP",
 ];
 /// The variable that turns unknown `DURAMEN_*` variables from a warning into an error. Test fixtures set it, because
-/// nobody reads the warnings in their logs. It is a variable rather than a flag, because older releases would refuse to
-/// start with an unknown flag.
+/// nobody reads the warnings in their logs.
 const STRICT_VARIABLE: &str = "DURAMEN_REJECT_UNKNOWN_VARIABLES";
 /// The environment variable for `tls.dir`. Client commands also use it to find their own certificates.
 const TLS_DIR_VARIABLE: &str = "DURAMEN_TLS_DIR";

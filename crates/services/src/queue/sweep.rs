@@ -6,7 +6,6 @@ use super::{QueueShard, QueueShardResponse, STEP_MESSAGES_MAX};
 use crate::state_machine::StateChangesAndResponses;
 use duramen_api::queue::{BulkQueueAction, DEAD_SUFFIX, QueueError, QueueMessageRef};
 use duramen_metadata::coverage_point;
-use duramen_model::released_texts::{HAS_LEASED_MESSAGE, MESSAGE};
 
 /// The maximum number of slab indexes that one step of a purge or redrive scans. All queues share the slab, so a scan
 /// may pass many messages that belong to other queues.
@@ -86,15 +85,10 @@ impl QueueShard {
         match (sweep, queue.strip_suffix(DEAD_SUFFIX)) {
             (BulkQueueAction::Purge, _) => step.changes.push(removal(self.messages.remove(at))),
             (BulkQueueAction::Redrive, None) => {
-                return Err(QueueError::NotNow(format!(
-                    "{MESSAGE}{id} is not a dead letter: it is in the queue {queue:?}"
-                )));
+                return Err(QueueError::NotDeadLetter { id, queue: queue.to_string() });
             }
             (BulkQueueAction::Redrive, Some(_)) if self.messages.get(at).state == State::Leased => {
-                return Err(QueueError::NotNow(format!(
-                    "a worker of {queue:?}{HAS_LEASED_MESSAGE}{id}: wait until the lease expires, \
-                     or end it with `duramen queue nack {id}`"
-                )));
+                return Err(QueueError::Leased { id, queue: queue.to_string() });
             }
             (BulkQueueAction::Redrive, Some(source)) => self.redrive(&[at], source, now, step),
         }

@@ -200,7 +200,7 @@ fn deep_copy_record(record: Record) -> Record {
 }
 
 fn retriable_error(reason: &str) -> ReadError {
-    ReadError::Unavailable { message: format!("{reason}: try again"), retry_after: RETRY_AFTER }
+    ReadError::unavailable(format!("{reason}: try again"), RETRY_AFTER)
 }
 
 #[cfg(test)]

@@ -14,7 +14,6 @@ use crate::partition::sequences::{
     BatchAdmissionDecision, BatchTransactionInfo, ProducerSequenceTracker, is_duplicate_of,
 };
 use crate::raft::EntryPayloadPlaceholder;
-use duramen_api::append::AppendError;
 use duramen_api::partition::{Ack, AckSender, PendingAck, ProduceError};
 use duramen_client::wire::peer::MESSAGE_BYTES_MAX;
 use duramen_model::{Durability, Offset, RaftIndex, Record, Timestamp};
@@ -138,7 +137,7 @@ pub(crate) struct ProposalQueue {
     pending_bytes: usize,
     in_flight: VecDeque<InFlightEntry>,
     /// Idempotent batches that were rejected, but whose responses have not been sent yet.
-    out_of_sequence: Vec<(AckSender, AppendError)>,
+    out_of_sequence: Vec<(AckSender, ProduceError)>,
     metrics: Arc<LogMetrics>,
     pub tracer: ProposalTracer,
 }
@@ -367,7 +366,7 @@ impl ProposalQueue {
     }
 
     /// Takes the rejections that [`ProposalQueue::batching`] has left for the caller to send.
-    pub fn take_out_of_sequence(&mut self) -> Vec<(AckSender, AppendError)> {
+    pub fn take_out_of_sequence(&mut self) -> Vec<(AckSender, ProduceError)> {
         std::mem::take(&mut self.out_of_sequence)
     }
 
@@ -401,14 +400,14 @@ impl ProposalQueue {
                 "a request of {bytes} bytes exceeds the {MESSAGE_BYTES_MAX} that nodes can \
                  replicate at once; send less at once"
             );
-            return Some(ProduceError::TooLarge { message });
+            return Some(ProduceError::too_large(message));
         }
         let bytes_max = limits.payload_bytes_max;
-        (bytes > bytes_max).then(|| ProduceError::TooLarge {
-            message: format!(
+        (bytes > bytes_max).then(|| {
+            ProduceError::too_large(format!(
                 "a request of {bytes} bytes exceeds the {bytes_max} that a segment of this topic \
                  holds; send less at once, or raise the topic's segment_bytes_max"
-            ),
+            ))
         })
     }
 

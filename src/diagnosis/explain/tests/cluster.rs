@@ -299,6 +299,7 @@ fn a_wiped_node_says_what_can_delay_its_replacement() {
         asks: vec!["h:2".into()],
         since: ago(0),
         answer: "start it under another --node-name, or `duramen node replace n1`".into(),
+        is_name_taken: true,
     });
     let advice = of_node(&facts).advice;
     assert!(advice.contains("`duramen node list --addr h:2`"), "{advice}");

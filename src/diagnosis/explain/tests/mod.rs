@@ -377,7 +377,8 @@ fn a_node_that_cannot_join_names_the_addresses_the_time_and_the_last_answer() {
     let mut facts = calm();
     let response = "10.0.0.1:8400: the controller is slow".to_owned();
     let asks = vec!["10.0.0.1:8400".to_owned(), "10.0.0.2:8400".to_owned()];
-    facts.joining = Some(Joining { asks, since: ago(90_000), answer: response });
+    facts.joining =
+        Some(Joining { asks, since: ago(90_000), answer: response, is_name_taken: false });
     let explanation = of_node(&facts);
     assert_eq!(
         (explanation.reason, explanation.since),
@@ -393,7 +394,12 @@ fn a_node_that_cannot_join_names_the_addresses_the_time_and_the_last_answer() {
         explanation.advice.ends_with("duramen cluster status --addr 10.0.0.1:8400"),
         "{explanation:?}"
     );
-    facts.joining = Some(Joining { asks: Vec::new(), since: ago(0), answer: "none yet".into() });
+    facts.joining = Some(Joining {
+        asks: Vec::new(),
+        since: ago(0),
+        answer: "none yet".into(),
+        is_name_taken: false,
+    });
     let explanation = of_node(&facts);
     assert!(
         explanation.sentence.contains("it knows no node that it could contact"),

@@ -6,9 +6,9 @@
 import { call } from "../api.js";
 import { bar, chart, rate, sample } from "../charts.js";
 import { h } from "../dom.js";
-import { explanation, groupFinding } from "../explain.js";
+import { groupFinding } from "../explain.js";
 import { count, millis, perSecond, sum } from "../format.js";
-import { allGroups, lagOf, nodeName } from "../gather.js";
+import { allGroups, nodeName } from "../gather.js";
 import { resetPositions } from "../reset.js";
 import { param } from "../route.js";
 import { badge, button, card, firstOf, heading, link, muted, paged, table } from "../widgets.js";
@@ -24,7 +24,7 @@ function positions(group) {
     Member: ({ member }) => member || "–",
     "#Committed": ({ position }) => (position === undefined ? muted("none") : count(position)),
     "#End": ({ end }) => count(end),
-    "#Lag": (row) => bar(lagOf(row), lagOf(group) ?? 0),
+    "#Lag": (row) => bar(row.unread, group.unread ?? 0),
     "#Oldest unread": ({ oldest_unread_ms }) => millis(oldest_unread_ms),
   });
   return card("Committed offsets", list, pager);
@@ -83,10 +83,8 @@ export function group() {
       if (!node) throw new Error(`no reachable node has a group "${name}"`);
       return describe();
     });
-    const lags = sample(`lag ${name}`, lagOf(group));
-    const ages = sample(`age ${name}`, lagOf(group) === 0 ? 0 : group.oldest_unread_ms);
-    // Older releases report `troubles`, but no `findings`.
-    const findings = () => (group.findings.length ? group.findings.map(groupFinding) : group.troubles.map(explanation));
+    const lags = sample(`lag ${name}`, group.unread);
+    const ages = sample(`age ${name}`, group.unread === 0 ? 0 : group.oldest_unread_ms);
     const read = rate(
       sample(
         `read ${name}`,
@@ -96,12 +94,12 @@ export function group() {
     return () => [
       heading(
         name,
-        `Group of type ${group.group_type || "classic"} in generation ${group.generation}, ` +
+        `Group of type ${group.group_type} in generation ${group.generation}, ` +
           `coordinated by ${nodeName(cluster, group.coordinator)}`,
         badge(group.state),
         button("Reset offsets", () => resetPositions(group)),
       ),
-      group.findings.length + group.troubles.length > 0 && card("Progress", firstOf(findings())),
+      card("Progress", firstOf(group.findings.map(groupFinding))),
       h(
         "div.charts",
         {},

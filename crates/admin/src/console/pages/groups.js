@@ -6,7 +6,7 @@ import { call } from "../api.js";
 import { sample, spark } from "../charts.js";
 import { verdict } from "../explain.js";
 import { count, millis } from "../format.js";
-import { allGroups, lagOf, nodeName } from "../gather.js";
+import { allGroups, nodeName } from "../gather.js";
 import { badge, card, empty, filterBox, heading, link, paged, passes, table, warnings } from "../widgets.js";
 
 const ROWS = 50;
@@ -16,7 +16,7 @@ export const groups = () => async () => {
   const cluster = await call("Log/Metadata");
   const { groups, missing } = await allGroups(cluster);
   const all = groups.filter(({ group }) => passes(group));
-  const rows = paged(all, ROWS).rows.map((row) => ({ ...row, lags: sample(`lag ${row.group}`, lagOf(row)) }));
+  const rows = paged(all, ROWS).rows.map((row) => ({ ...row, lags: sample(`lag ${row.group}`, row.unread) }));
   const none = () =>
     missing.length
       ? empty("The groups cannot be listed completely now.")
@@ -28,7 +28,7 @@ export const groups = () => async () => {
       {
         Group: ({ group }) => link(group, "group", { group }),
         Progress: ({ findings }) => verdict(findings[0]),
-        Type: ({ group_type }) => group_type || "classic",
+        Type: ({ group_type }) => group_type,
         State: ({ state }) => badge(state),
         Coordinator: ({ node }) => nodeName(cluster, node),
         "#Members": ({ members }) => count(members),

@@ -9,7 +9,6 @@ use duramen_metadata::access::{ANYONE, Action, Denied, Evaluator, Named, Policy,
 use duramen_metadata::cluster::{
     Catalogue, INTERNAL, Placement, Topic, TopicSettings, is_hidden_setting,
 };
-use duramen_model::released_texts::NO_TOPIC;
 use duramen_model::{DetailedReason, GroupId, TopicName};
 use tonic::Request;
 use tonic::metadata::MetadataMap;
@@ -81,7 +80,7 @@ pub(super) fn find_topic<'c>(
     name: &TopicName,
 ) -> Result<&'c Topic, Refusal> {
     catalogue.topics.get(name).ok_or_else(|| {
-        Refusal::not_found(format!("{NO_TOPIC} {name}: `duramen topic list` shows all"))
+        Refusal::not_found(format!("there is no topic {name}: `duramen topic list` shows all"))
             .with_detailed_reason(DetailedReason::UnknownTopic)
     })
 }

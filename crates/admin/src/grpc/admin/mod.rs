@@ -39,10 +39,10 @@ use duramen_frontends::net::authenticator::CallerAuthorizer;
 use duramen_frontends::refusal::Refusal;
 use duramen_frontends::storage::compaction::CompactionApi;
 use duramen_frontends::storage::integrity::IntegrityApi;
-use duramen_metadata::access::{ANYONE, Action, CANNOT_FORWARD, Effect, Named};
+use duramen_metadata::access::{ANYONE, Action, Effect, Named};
 use duramen_metadata::cluster::{AccessChange, Command, NodeState, Outcome};
 use duramen_model::DetailedReason;
-use duramen_model::released_texts::BUT_THIS_NODES;
+use duramen_model::released_texts::status::CANNOT_FORWARD;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Streaming};
@@ -118,7 +118,7 @@ impl AdminService {
             "catalogue does not show it"
         };
         let message =
-            format!("{change}{BUT_THIS_NODES}{reason}: run `duramen {command}` at another node");
+            format!("{change}, but this node's {reason}: run `duramen {command}` at another node");
         Refusal::effect_not_seen(message).with_detailed_reason(DetailedReason::NotApplied)
     }
 

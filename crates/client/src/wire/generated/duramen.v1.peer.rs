@@ -29,7 +29,7 @@ pub struct PeerFrame {
     /// Asks the receiver to acknowledge this frame at once.
     #[prost(bool, tag = "9")]
     pub wants_ack: bool,
-    /// Sent at each heartbeat interval while the two nodes share a group that is not idle. Earlier releases ignore it.
+    /// Sent at each heartbeat interval while the two nodes share a group that is not idle.
     #[prost(message, optional, tag = "10")]
     pub heartbeat: ::core::option::Option<NodeHeartbeat>,
 }
@@ -74,7 +74,7 @@ pub struct ClockReport {
     #[prost(sint64, tag = "3")]
     pub former_error_ms: i64,
 }
-/// What a node has measured about its disk, links and replicas. Nodes before protocol 17 neither send nor read it.
+/// What a node has measured about its disk, links and replicas.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeStatusChange {
     /// The size of the node's replicas, plus the free space above its reserve.
@@ -133,7 +133,7 @@ pub struct ReplicaStatusChange {
     #[prost(fixed64, repeated, tag = "8")]
     pub caught_up_learners: ::prost::alloc::vec::Vec<u64>,
 }
-/// The health problems of a running node. Earlier releases neither send nor read this message.
+/// The health problems of a running node.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeCondition {
     /// A disk call has been pending for `cluster.disk_stall_after`.
@@ -329,7 +329,7 @@ pub struct Member {
     pub uuid: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub rpc_addr: ::prost::alloc::string::String,
-    /// The name that the member's certificate must have. Nodes of version 0.4.0 and earlier leave it empty.
+    /// The name that the member's certificate must have.
     #[prost(string, tag = "4")]
     pub name: ::prost::alloc::string::String,
 }
@@ -382,16 +382,15 @@ pub struct EndsResponse {
     /// there is no record between `time_of` and that offset, `time_of` is returned instead.
     #[prost(sint64, repeated, tag = "1")]
     pub ends: ::prost::alloc::vec::Vec<i64>,
-    /// Each partition's start offset, and the timestamp of the record at `time_of`, or -1 if unknown. Empty from older
-    /// releases.
+    /// Each partition's start offset, and the timestamp of the record at `time_of`, or -1 if unknown.
     #[prost(sint64, repeated, tag = "2")]
     pub starts: ::prost::alloc::vec::Vec<i64>,
     #[prost(sint64, repeated, tag = "3")]
     pub times_ms: ::prost::alloc::vec::Vec<i64>,
-    /// Each partition's high watermark while a transaction is open, otherwise -1. Empty from older releases.
+    /// Each partition's high watermark while a transaction is open, otherwise -1.
     #[prost(sint64, repeated, tag = "4")]
     pub uncommitted_ends: ::prost::alloc::vec::Vec<i64>,
-    /// The first offset on the leader's disk while the object store is failing, otherwise -1. Empty from older releases.
+    /// The first offset on the leader's disk while the object store is failing, otherwise -1.
     #[prost(sint64, repeated, tag = "5")]
     pub unreadable_before: ::prost::alloc::vec::Vec<i64>,
 }
@@ -407,7 +406,7 @@ pub struct ReadColdRequest {
     /// served it checks its own copy.
     #[prost(uint64, tag = "4")]
     pub position_bytes: u64,
-    /// The most bytes to return. 0, which older releases send, leaves the size to the node that serves the file.
+    /// The most bytes to return. 0 leaves the size to the node that serves the file.
     #[prost(uint64, tag = "5")]
     pub bytes_max: u64,
 }

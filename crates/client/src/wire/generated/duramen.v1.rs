@@ -85,12 +85,16 @@ pub struct Error {
     #[prost(bool, tag = "6")]
     pub producer_unknown: bool,
     /// A more precise code than `code`, such as TOO_LARGE. It corresponds to `google.rpc.ErrorInfo.reason` in a call's
-    /// status. Older nodes leave it empty.
+    /// status.
     #[prost(string, tag = "7")]
     pub reason: ::prost::alloc::string::String,
     /// The batch's epoch is older than the idempotent producer's current epoch.
     #[prost(bool, tag = "8")]
     pub producer_fenced: bool,
+    /// The specific case within `reason`, such as RECORD_TOO_LARGE, or empty. It corresponds to the key `detailed_reason`
+    /// in the metadata of a call's `google.rpc.ErrorInfo`. Nodes of version 0.5.0 do not set it.
+    #[prost(string, optional, tag = "9")]
+    pub detailed_reason: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The leader of a partition.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -137,7 +141,7 @@ pub struct FetchRequest {
     #[prost(bool, tag = "15")]
     pub uncommitted: bool,
     /// If not empty, returns only records with one of these keys (up to 1,000). Requires `holes`. Each response covers the
-    /// offsets that one step of the search has scanned. Older nodes ignore this field, so clients must filter too.
+    /// offsets that one step of the search has scanned.
     #[prost(bytes = "bytes", repeated, tag = "16")]
     pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     /// With `keys`, also returns records whose key begins with a zero byte, as keys in Confluent's wire format do.
@@ -357,7 +361,7 @@ pub struct Compaction {
     #[prost(bool, tag = "15")]
     pub requested: bool,
     /// Used between nodes to decide which tombstones may expire. For each tombstone below this offset, the replica removed
-    /// the deleted records at least delete.retention.ms ago. Not set by nodes up to protocol 11.
+    /// the deleted records at least delete.retention.ms ago.
     #[prost(uint64, optional, tag = "16")]
     pub tombstones_due_before: ::core::option::Option<u64>,
 }
@@ -416,10 +420,10 @@ pub struct MetadataResponse {
     /// request names is missing, the call fails with UNAVAILABLE instead.
     #[prost(bool, tag = "5")]
     pub incomplete: bool,
-    /// The id of the responding node, or 0 from earlier releases.
+    /// The id of the responding node, or 0 if it has not joined a cluster yet.
     #[prost(uint32, tag = "40")]
     pub node: u32,
-    /// Set for a probe, except by earlier releases.
+    /// Set for a probe.
     #[prost(message, optional, tag = "41")]
     pub fitness: ::core::option::Option<NodeFitness>,
 }
@@ -2632,10 +2636,10 @@ pub struct ClusterStatus {
     /// The problems of nodes that are running but unhealthy. Their sentences also appear in `troubles`.
     #[prost(message, repeated, tag = "40")]
     pub node_problems: ::prost::alloc::vec::Vec<NodeProblem>,
-    /// False from earlier releases, which do not fill in `node_problems`.
+    /// Always true. The command line of version 0.5.0 needs that.
     #[prost(bool, tag = "41")]
     pub reports_node_problems: bool,
-    /// The responding node's values of the settings that should be the same on all nodes. Empty from earlier releases.
+    /// The responding node's values of the settings that should be the same on all nodes.
     #[prost(map = "string, string", tag = "50")]
     pub shared_settings: ::std::collections::HashMap<
         ::prost::alloc::string::String,
@@ -5179,9 +5183,6 @@ pub struct GroupDescription {
     /// The sum over the partitions whose lag is known.
     #[prost(uint64, optional, tag = "10")]
     pub lag: ::core::option::Option<u64>,
-    /// The reasons why the group is not making progress, most serious first. Empty if it is making progress.
-    #[prost(message, repeated, tag = "11")]
-    pub troubles: ::prost::alloc::vec::Vec<GroupTrouble>,
     /// The total of the partitions' `unread`, where known. Unlike `lag`, it includes partitions without a committed
     /// offset.
     #[prost(uint64, optional, tag = "12")]
@@ -5189,8 +5190,8 @@ pub struct GroupDescription {
     /// The age of the oldest unread record, by its timestamp. Not set if nothing is unread, or if no age is known.
     #[prost(uint64, optional, tag = "13")]
     pub oldest_unread_ms: ::core::option::Option<u64>,
-    /// The diagnoses of the group's health, most serious first. There is at least one, except from older releases. Unlike
-    /// `troubles`, they take the last few minutes into account.
+    /// The diagnoses of the group's health, most serious first. There is at least one. They take the last few minutes
+    /// into account.
     #[prost(message, repeated, tag = "14")]
     pub findings: ::prost::alloc::vec::Vec<GroupFinding>,
     /// Up to 1,000 other partitions of the group's topics, which have neither a committed offset nor an assigned member.
@@ -5198,7 +5199,7 @@ pub struct GroupDescription {
     #[prost(message, repeated, tag = "15")]
     pub other_partitions: ::prost::alloc::vec::Vec<GroupPartition>,
     /// `classic`: a member assigns the partitions. `consumer`: the coordinator does (Kafka's group.protocol=consumer).
-    /// `share`: all members read all partitions. Empty from nodes of older releases, whose groups are classic.
+    /// `share`: all members read all partitions.
     #[prost(string, tag = "16")]
     pub group_type: ::prost::alloc::string::String,
     /// For a share group: the number of times that a record is delivered before it is dropped.
@@ -5323,21 +5324,6 @@ pub struct GroupFinding {
     #[prost(string, repeated, tag = "7")]
     pub partitions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-#[derive(serde::Serialize)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GroupTrouble {
-    /// no_members, rebalancing, silent_member, no_leader, unassigned or lag.
-    #[prost(string, tag = "1")]
-    pub reason: ::prost::alloc::string::String,
-    #[prost(string, tag = "2")]
-    pub sentence: ::prost::alloc::string::String,
-    /// How long the problem has lasted, if known.
-    #[prost(uint64, optional, tag = "3")]
-    pub since_ms: ::core::option::Option<u64>,
-    /// The suggested action, or empty if none is needed.
-    #[prost(string, tag = "4")]
-    pub advice: ::prost::alloc::string::String,
-}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CommitPositionsRequest {
     #[prost(string, tag = "1")]
@@ -5360,7 +5346,7 @@ pub struct PartitionPosition {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CommitPositionsResponse {
-    /// Repeats the request's `share`. Always false from older releases, which ignore that field.
+    /// Repeats the request's `share`.
     #[prost(bool, tag = "1")]
     pub share: bool,
 }
@@ -6097,7 +6083,7 @@ pub struct DeliveredMessage {
     #[prost(message, optional, tag = "4")]
     pub message: ::core::option::Option<QueueMessage>,
     /// When the lease expires, in milliseconds since 1970 by the clock of the shard's leader. 0 if the message is not
-    /// leased, or if the leader runs an earlier release.
+    /// leased.
     #[prost(int64, tag = "5")]
     pub lease_ends_ms: i64,
     /// The failure that moved the message to a dead-letter queue. Not set for other messages, or if an earlier release
@@ -6188,7 +6174,7 @@ pub struct SettleResponse {
     /// For each message, in order, whether the request had any effect.
     #[prost(bool, repeated, tag = "1")]
     pub settled: ::prost::alloc::vec::Vec<bool>,
-    /// False if a node of an earlier release took part. The messages are settled, but their `error` may not be stored.
+    /// Always true. Version 0.5.0 would otherwise report that the `error` of a message was not stored.
     #[prost(bool, tag = "2")]
     pub stores_errors: bool,
 }

@@ -16,7 +16,6 @@ use crate::support::shape::json_line;
 use crate::support::stdout;
 use crate::{Failure, FailureClass};
 use clap::Args;
-use duramen_client::wire::notes::add_notes;
 use duramen_client::wire::pb::duramen::v1::{ClusterStatus, ClusterStatusRequest};
 use duramen_client::{Client, ClientError, ClientOptions};
 use std::time::Duration;
@@ -116,9 +115,7 @@ async fn query_members(
 }
 
 async fn status_at(client: Client) -> Result<ClusterStatus, ClientError> {
-    let mut status = client.admin().cluster_status(ClusterStatusRequest {}).await?;
-    add_notes(&mut status);
-    Ok(status)
+    client.admin().cluster_status(ClusterStatusRequest {}).await
 }
 
 /// Returns a description of the problem if the cluster has fewer than `wanted` active nodes, or if too few of them are

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 type NodesByValue<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
 
 /// Returns one note for each setting that differs between the senders of `statuses`. A node that does not report a
-/// setting, because it runs an earlier release, is left out of the comparison.
+/// setting is left out of the comparison.
 pub(super) fn unequal_settings_notes(
     members: &[pb::NodeStatus],
     statuses: &[&pb::ClusterStatus],

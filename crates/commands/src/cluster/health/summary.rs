@@ -7,7 +7,7 @@ use crate::Failure;
 use crate::support::members::{ClusterMemberEndpoint, ClusterMemberQueryResult};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::escape::one_line;
-use duramen_model::released_texts::health::{HAS_QUARANTINED_REPLICAS, NOT_THERE, THIS_NODE};
+use duramen_model::released_texts::status::{NOT_THERE, THIS_NODE};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -29,8 +29,7 @@ fn is_from_member(status: &pb::ClusterStatus) -> bool {
     status.nodes.iter().any(|node| node.id == status.node && node.state != "removed")
 }
 
-/// Returns whether the node that sent `status` cannot reach `member`. Matching on the text of the problem is safe,
-/// because all releases use the same wording.
+/// Returns whether the node that sent `status` cannot reach `member`. A status has no code for that problem.
 fn cannot_reach(status: &pb::ClusterStatus, member: &ClusterMemberEndpoint) -> bool {
     let start = format!("{member}{NOT_THERE}");
     status.troubles.iter().any(|problem| problem.starts_with(&start))
@@ -47,7 +46,7 @@ fn lost_nodes(status: &pb::ClusterStatus) -> BTreeSet<u32> {
 
 /// Returns whether a problem concerns the reporting node itself, rather than the cluster as that node sees it.
 fn is_about_reporter(problem: &str) -> bool {
-    problem.starts_with(THIS_NODE) || problem.contains(HAS_QUARANTINED_REPLICAS)
+    problem.starts_with(THIS_NODE)
 }
 
 /// Returns the members whose own status should be fetched too: all other members that the sender of `status` can reach.
@@ -116,40 +115,22 @@ impl ClusterHealthSummary {
         first: &pb::ClusterStatus,
         replies: &[(ClusterMemberEndpoint, ClusterMemberQueryResult<pb::ClusterStatus>)],
     ) -> Self {
-        let responses = replies.iter().filter_map(|(_, reply)| match reply {
-            ClusterMemberQueryResult::Response(status) => Some(status),
-            ClusterMemberQueryResult::Failed(_) | ClusterMemberQueryResult::NotQueried(_) => None,
-        });
-        let (current, earlier): (Vec<_>, Vec<_>) =
-            std::iter::once(first).chain(responses).partition(|it| it.reports_node_problems);
-        let self_reporting = current.iter().map(|status| status.node).collect();
+        let responses = replies.iter().filter_map(|(_, reply)| reply.as_ref().ok());
+        let statuses: Vec<_> = std::iter::once(first).chain(responses).collect();
+        let self_reporting = statuses.iter().map(|status| status.node).collect();
         let mut reports =
             HealthProblemCollector { self_reporting, ..HealthProblemCollector::default() };
         let mut notes = first.notes.clone();
-        notes.extend(unequal_settings_notes(&first.nodes, &current));
+        notes.extend(unequal_settings_notes(&first.nodes, &statuses));
         reports.add(first, "");
         for (member, reply) in replies {
             match reply {
-                ClusterMemberQueryResult::Response(status) => {
-                    reports.add(status, &format!("{member} reports: "))
-                }
-                ClusterMemberQueryResult::Failed(reason) => {
+                Ok(status) => reports.add(status, &format!("{member} reports: ")),
+                Err(reason) => {
                     reports.outages.nodes.insert(member.id);
                     reports.node_problems.push(format!("{member} returned no status: {reason}"));
                 }
-                ClusterMemberQueryResult::NotQueried(reason) => {
-                    notes.push(format!("{member} was not queried: {reason}"));
-                }
             }
-        }
-        let earlier = first.nodes.iter().filter(|node| earlier.iter().any(|it| it.node == node.id));
-        let earlier: Vec<&str> = earlier.map(|node| node.name.as_str()).collect();
-        if !earlier.is_empty() {
-            notes.push(format!(
-                "nodes of an earlier release ({}) do not report a full or stalled disk, damage, or \
-                 a port that is out of service: run `duramen explain node` on each",
-                earlier.join(", ")
-            ));
         }
         let tolerance =
             is_from_member(first).then(|| FailureTolerance::of(first, &reports.outages));

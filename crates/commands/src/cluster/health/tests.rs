@@ -26,7 +26,6 @@ fn status(node: u32) -> pb::ClusterStatus {
         nodes: (1..=5).map(member).collect(),
         topics: vec![topic("orders", &[1, 2, 3, 4, 5])],
         healthy: true,
-        reports_node_problems: true,
         ..Default::default()
     }
 }
@@ -56,7 +55,7 @@ fn judge(
 }
 
 fn well(node: u32) -> ClusterMemberQueryResult<pb::ClusterStatus> {
-    ClusterMemberQueryResult::Response(status(node))
+    Ok(status(node))
 }
 
 #[test]
@@ -81,7 +80,7 @@ fn a_cause_that_all_members_see_is_one_line_and_costs_one_node() {
     let behind = |node| with_problem(node, 5, "behind");
     let reports: [&dyn Fn(u32) -> pb::ClusterStatus; 2] = [&lost, &behind];
     for report in reports {
-        let verdict = judge(&report(1), |node| ClusterMemberQueryResult::Response(report(node)));
+        let verdict = judge(&report(1), |node| Ok(report(node)));
         assert_eq!(verdict.problems.len(), 1, "{verdict:?}");
         assert_eq!(verdict.tolerance.unwrap().nodes, 1);
     }
@@ -91,29 +90,16 @@ fn a_cause_that_all_members_see_is_one_line_and_costs_one_node() {
 fn a_member_knows_its_own_state_better_than_the_others() {
     assert!(judge(&with_problem(1, 2, "full"), well).is_healthy());
     let reply = |node| match node {
-        2 => ClusterMemberQueryResult::Response(with_problem(2, 2, "damaged")),
+        2 => Ok(with_problem(2, 2, "damaged")),
         _ => well(node),
     };
     assert_eq!(judge(&status(1), reply).problems, ["n2 is damaged"]);
 }
 
 #[test]
-fn an_error_is_a_trouble_and_what_an_earlier_release_cannot_say_is_a_note() {
-    let failing =
-        |node| if node == 3 { ClusterMemberQueryResult::Failed("no".into()) } else { well(node) };
+fn an_error_is_a_trouble() {
+    let failing = |node| if node == 3 { Err("no".into()) } else { well(node) };
     assert_eq!(judge(&status(1), failing).problems, ["n3 (node 3) returned no status: no"]);
-    let earlier = |node| match node {
-        2 => ClusterMemberQueryResult::NotQueried("too far".into()),
-        3 => ClusterMemberQueryResult::Response(pb::ClusterStatus {
-            reports_node_problems: false,
-            ..status(3)
-        }),
-        _ => well(node),
-    };
-    let verdict = judge(&status(1), earlier);
-    assert!(verdict.is_healthy(), "{verdict:?}");
-    assert_eq!(verdict.notes[0], "n2 (node 2) was not queried: too far");
-    assert!(verdict.notes[1].contains("earlier release (n3)"), "{verdict:?}");
 }
 
 #[test]
@@ -138,7 +124,7 @@ fn a_partition_is_named_once_a_majority_of_its_disks_is_full() {
             }
             let mut report = with_problem(node, node, "full");
             report.node_problems[0].all_replicas = true;
-            ClusterMemberQueryResult::Response(report)
+            Ok(report)
         };
         judge(&status(1), reply).problems
     };

@@ -2,8 +2,7 @@
 
 use duramen_client::wire::notes::{CONTROLLER_REPLICA, is_internal, merge_partitions};
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_metadata::access::AUDIT_TOPIC;
-use duramen_model::released_texts::health::partition_problem;
+use duramen_model::AUDIT_TOPIC;
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -65,7 +64,7 @@ pub fn unwritable_partitions(
             let writable = voters.iter().filter(|node| !failed_disks.contains(*node)).count();
             if voters.len() >= majority && writable < majority {
                 let name = format!("{}/{}", topic.name, partition.partition);
-                problems.push(partition_problem(&name, PROBLEM));
+                problems.push((name, PROBLEM.to_owned()));
             }
         }
     }

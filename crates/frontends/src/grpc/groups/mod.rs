@@ -5,7 +5,6 @@ mod lag_report;
 mod member;
 mod range;
 mod share;
-mod troubles;
 
 use super::{ConnectedClient, GrpcResponseStream, GrpcResult, deadline};
 use crate::groups::{caller_permissions, describe, visible};
@@ -150,7 +149,6 @@ impl GroupsService {
         };
         let partitions = select(false);
         let other_partitions = select(true);
-        let troubles = troubles::group_problems(&described, &partitions);
         let coordinator = groups.coordinator(&group);
         let DescribedGroup { protocol_type, protocol, generation, .. } = described;
         Ok(pb::GroupDescription {
@@ -165,7 +163,6 @@ impl GroupsService {
             members: described.members.into_iter().map(member).collect(),
             lag,
             partitions,
-            troubles,
             unread,
             oldest_unread_ms,
             findings,

@@ -13,7 +13,6 @@ use axum::extract::{FromRequest, Request};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use duramen_api::queue::MESSAGES_MAX;
-use duramen_model::released_texts::HTTP_NO_NAMESPACE;
 use duramen_observe::Call;
 use http::StatusCode;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -21,6 +20,9 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// The error for an unknown namespace. It is part of the HTTP API, so clients compare against it.
+const NO_NAMESPACE: &str = "invalid namespace";
 
 /// The default maximum number of messages in a response.
 pub const LIMIT_DEFAULT: u32 = 20;
@@ -69,7 +71,7 @@ impl<E: Into<HttpError>> From<E> for QueueHttpError {
 impl IntoResponse for QueueHttpError {
     fn into_response(self) -> Response {
         let is_namespace = self.0.code == "unknown_namespace";
-        let message = if is_namespace { HTTP_NO_NAMESPACE } else { self.0.message.as_str() };
+        let message = if is_namespace { NO_NAMESPACE } else { self.0.message.as_str() };
         let body = Json(json!({ "error": message }));
         let after = self.0.retry_after_seconds();
         let mut response = (self.0.status, body).into_response();

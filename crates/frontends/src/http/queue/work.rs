@@ -85,7 +85,7 @@ impl AckRequestBody {
         let (verdict, error) = match (ack, release.unwrap_or_default()) {
             (true, false) => {
                 // `delaySeconds` and `error` are ignored rather than rejected in a positive acknowledgement, because
-                // the work is done and earlier versions accept these fields too.
+                // the work is done.
                 ignored.0.extend(of_return.map(str::to_owned));
                 (Verdict::Done(true), None)
             }
@@ -156,12 +156,8 @@ async fn settle(
     drop(body);
     ignored.0.retain(|name| !delivery::FIELDS.contains(&name.as_str()));
     let ids: Vec<String> = messages.iter().map(|message| message.id.clone()).collect();
-    let has_error = messages.iter().any(|message| !message.error.is_empty());
-    let pb::SettleResponse { settled, stores_errors } =
+    let pb::SettleResponse { settled, .. } =
         route.settle(pb::SettleRequest { messages }, &mut client).await?;
-    if has_error && !stores_errors {
-        ignored.0.insert("error".into());
-    }
     let without_effect = ids.into_iter().zip(settled).filter(|(_, settled)| !settled);
     let without_effect = without_effect.map(|(id, _)| id).collect();
     Ok(ignored

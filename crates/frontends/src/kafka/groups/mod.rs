@@ -16,7 +16,7 @@ use duramen_api::groups::{
     GroupRequest, GroupResponse, GroupsApi, JoinGroupOutcome, JoinGroupParams, LeavingMember,
     SyncGroupParams,
 };
-use duramen_model::{NodeId, Payload};
+use duramen_model::{DetailedReason, NodeId, Payload};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
@@ -318,8 +318,10 @@ pub fn code(error: &GroupError) -> Code {
         GroupError::NonEmptyGroup => Code::NonEmptyGroup,
         GroupError::UnknownGroup => Code::GroupIdNotFound,
         GroupError::NotCoordinator => Code::NotCoordinator,
-        GroupError::Denied(_) if error.is_for_subscription() => Code::TopicAuthorizationFailed,
-        GroupError::Denied(_) => Code::GroupAuthorizationFailed,
+        GroupError::Denied {
+            detailed_reason: Some(DetailedReason::SubscriptionDenied), ..
+        } => Code::TopicAuthorizationFailed,
+        GroupError::Denied { .. } => Code::GroupAuthorizationFailed,
         GroupError::Loading | GroupError::PolicyUnknown(_) => Code::CoordinatorLoadInProgress,
         GroupError::NoGroups { .. } | GroupError::Newer => Code::CoordinatorNotAvailable,
     }

@@ -12,7 +12,7 @@ impl CallerAuthorizer {
     /// Records a denial in the metrics and the audit log, and returns the denial.
     pub(super) fn record_denial(&self, mut denied: Denied, what: &str) -> Denied {
         if self.has_tls() && denied == Denied::nobody() {
-            denied = Denied::Unauthenticated(NO_CREDENTIALS.into());
+            denied = Denied::unauthenticated(NO_CREDENTIALS);
         }
         if let Some(authenticator) = &self.authenticator {
             authenticator.denials.record_denial(self.origin.1, &denied);

@@ -1,8 +1,8 @@
 //! Caches permission checks, so that each of the many requests on a stream can be authorized cheaply.
 
 use super::{Authenticator, CallerAuthorizer, RequiredAccess};
-use duramen_metadata::access::{AUDIT_TOPIC, Action, AuthorizationCache, Denied, truncate_object};
-use duramen_model::Caller;
+use duramen_metadata::access::{Action, AuthorizationCache, Denied, truncate_object};
+use duramen_model::{AUDIT_TOPIC, Caller};
 use std::sync::Arc;
 use tokio::sync::watch;
 

@@ -232,7 +232,7 @@ impl Authenticator {
                 auth.caller = Caller { subject: Some(name), proof: Proof::Token, peer: None }
             }
             Err(failed) => {
-                if matches!(failed.denied, Denied::Unauthenticated(_)) {
+                if matches!(failed.denied, Denied::Unauthenticated { .. }) {
                     self.denials.record_failed_authentication(protocol);
                 }
                 // Invalid credentials only fail the request while access control is on.
@@ -443,9 +443,7 @@ impl CallerAuthorizer {
                 if has_secret && !self.is_access_control_on() {
                     let reason = "only nodes may call this, and the caller does not show that it \
                                 has the gossip.key of this cluster: give it the same --gossip-key-file";
-                    return Err(
-                        self.record_denial(Denied::Unauthenticated(reason.into()), "be a node")
-                    );
+                    return Err(self.record_denial(Denied::unauthenticated(reason), "be a node"));
                 }
                 self.check(Action::Peer, duramen_metadata::access::ANYONE)
             }

@@ -182,7 +182,7 @@ impl PasswordVerifier {
 
 pub(super) fn users_not_known() -> Denied {
     let reason = "it does not know the cluster's current users".into();
-    Denied::NotKnownYet { subject: "a user".into(), reason }
+    Denied::NotKnownYet { subject: "a user".into(), reason, detailed_reason: None }
 }
 
 impl VerifiedPasswordCache {
@@ -361,7 +361,10 @@ impl Authenticator {
             warn!(self.logger, "a user cannot sign in"; "user" => &*user, "peer" => %peer.ip(),
                 "error" => %error, "advice" => "a client there may have an outdated password");
         }
-        Denied::Unauthenticated(error.to_string())
+        match error {
+            ScramError::Wrong => Denied::password_rejected(error.to_string()),
+            _ => Denied::unauthenticated(error.to_string()),
+        }
     }
 }
 

@@ -27,7 +27,7 @@ pub struct ScramExchangeAwaitingProof {
 
 impl CallerAuthorizer {
     fn require_authenticator(&self) -> Result<&std::sync::Arc<Authenticator>, Denied> {
-        let none = || Denied::Unauthenticated("there are no users here".into());
+        let none = || Denied::unauthenticated("there are no users here");
         self.authenticator.as_ref().ok_or_else(none)
     }
 
@@ -139,7 +139,7 @@ impl CallerAuthorizer {
         }
         match &*authenticator.passwords.users.load() {
             Some(users) if users.is_unchanged(self.name(), generation) => Ok(()),
-            Some(_) => Err(Denied::Unauthenticated(format!(
+            Some(_) => Err(Denied::password_rejected(format!(
                 "{THE_PASSWORD} has changed, or the user was deleted"
             ))),
             None => Err(users_not_known()),
@@ -153,7 +153,7 @@ impl CallerAuthorizer {
         };
         let mut changes = authenticator.gate.watch();
         loop {
-            if let Err(denied @ Denied::Unauthenticated(_)) = self.check_user() {
+            if let Err(denied @ Denied::Unauthenticated { .. }) = self.check_user() {
                 return denied;
             }
             // Waiting for a change cannot fail, because the channel's sender lives in the access gate, which this

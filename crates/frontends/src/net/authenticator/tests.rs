@@ -105,7 +105,7 @@ fn an_expiry_is_final_only_at_a_node_that_knows_the_clusters_time() {
         node.set(heard, policy);
         for result in [node.sign_in(ADMIN, false).map(drop), stream.check(Action::Consume, "log")] {
             match result {
-                Err(Denied::Unauthenticated(_)) if is_final => {}
+                Err(Denied::Unauthenticated { .. }) if is_final => {}
                 Err(Denied::NotKnownYet { .. }) if !is_final => {}
                 other => panic!("{case}: {other:?}"),
             }

@@ -3,8 +3,8 @@
 use super::{Authenticator, CallerAuthorizer, ProviderKeys};
 use arc_swap::ArcSwapOption;
 use duramen_metadata::access::{Denied, KeyFingerprint, TokenError, TokenKeys, VerifiedToken};
-use duramen_model::Timestamp;
 use duramen_model::released_texts::{FETCH_PROVIDER_KEY, THE_TOKEN};
+use duramen_model::{DetailedReason, Timestamp};
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use slog::warn;
@@ -13,6 +13,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// How an error names the caller while its token is not accepted yet.
+const UNVERIFIED_SUBJECT: &str = "the token's user";
 /// How many verified tokens are cached, so that their signatures are not checked for each call.
 const TOKENS_MAX: usize = 4096;
 /// The maximum total size of the cached tokens.
@@ -135,7 +137,7 @@ impl Authenticator {
             self.token_denial(TokenError::Expired)
         } else if !self.token_keys.hold(&token.key) {
             let reason = format!("{THE_TOKEN}'s key is not trusted any more: get a new token");
-            Denied::Unauthenticated(reason)
+            Denied::token_rejected(reason)
         } else {
             return self.check_clock(subject, token);
         };
@@ -154,15 +156,16 @@ impl Authenticator {
     }
 
     fn verify_token(&self, header: &[u8], source: IpAddr) -> Result<VerifiedToken, Denied> {
-        let unauthenticated = |what: &str| Denied::Unauthenticated(what.into());
         let keys = &self.token_keys;
         if keys.provider.is_none() && keys.file.load().is_none() {
-            return Err(unauthenticated("this node accepts no tokens"));
+            return Err(Denied::unauthenticated("this node accepts no tokens"));
         }
         let Some(token) = bearer_token(header) else {
             self.check_failure_limit(source, None)?;
             self.failures().record_failure(source, None, self.clock.monotonic());
-            return Err(unauthenticated("the authorization is neither \"Bearer TOKEN\" nor Basic"));
+            return Err(Denied::unauthenticated(
+                "the authorization is neither \"Bearer TOKEN\" nor Basic",
+            ));
         };
         let now = self.clock.wall();
         let cached = self.verified_tokens.lock().verified.get(token).cloned();
@@ -178,13 +181,17 @@ impl Authenticator {
             }
             Some(Err(error)) => {
                 let denied = self.token_denial(error);
-                if matches!(denied, Denied::Unauthenticated(_)) {
+                if matches!(denied, Denied::Unauthenticated { .. }) {
                     self.failures().record_failure(source, Some(token), self.clock.monotonic());
                     self.warn_of_rejected_token(error, source);
                 }
                 Err(denied)
             }
-            None => Err(not_known_yet(format!("it has not been able to {FETCH_PROVIDER_KEY} yet"))),
+            None => Err(Denied::NotKnownYet {
+                subject: UNVERIFIED_SUBJECT.into(),
+                reason: format!("it has not been able to {FETCH_PROVIDER_KEY} yet"),
+                detailed_reason: Some(DetailedReason::ProviderKey),
+            }),
         }
     }
 
@@ -198,7 +205,7 @@ impl Authenticator {
             let reason = "the token is not valid by its clock, which the cluster has not confirmed";
             return not_known_yet(reason.into());
         }
-        Denied::Unauthenticated(error.to_string())
+        Denied::token_rejected(error.to_string())
     }
 
     fn warn_of_rejected_token(&self, error: TokenError, source: IpAddr) {
@@ -238,7 +245,7 @@ impl CallerAuthorizer {
 }
 
 fn not_known_yet(reason: String) -> Denied {
-    Denied::NotKnownYet { subject: "the token's user".into(), reason }
+    Denied::NotKnownYet { subject: UNVERIFIED_SUBJECT.into(), reason, detailed_reason: None }
 }
 
 /// Returns the token in the value of an `authorization` header.

@@ -5,6 +5,7 @@ mod audit;
 mod random;
 
 use super::*;
+use duramen_model::AUDIT_TOPIC;
 use duramen_model::{Caller, Clock, ManualClock, Proof, Timestamp};
 use std::sync::Arc;
 
@@ -53,7 +54,7 @@ fn the_books_model_and_policy_work_unchanged() {
     let denied = gate.check(&caller("nobody"), Action::Produce, "log").unwrap_err();
     assert_eq!(denied.to_string(), "nobody not permitted to produce to *");
     let denied = gate.check(&Caller::nobody(), Action::Produce, "log").unwrap_err();
-    assert_eq!(denied, Denied::Unauthenticated("no transport security being used".into()));
+    assert_eq!(denied, Denied::unauthenticated("no transport security being used"));
 }
 
 #[test]

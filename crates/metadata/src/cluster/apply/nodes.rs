@@ -7,7 +7,7 @@ use crate::cluster::catalogue::{
 use crate::cluster::check::{self, NODES_MAX};
 use crate::cluster::command::{NodeReport, Outcome, Rejection};
 use crate::cluster::record::PROTOCOL_MIN;
-use duramen_model::{FIRST_TOPIC, Feature, NodeId, ReplicaId, TopicId, TopicName};
+use duramen_model::{DetailedReason, FIRST_TOPIC, Feature, NodeId, ReplicaId, TopicId, TopicName};
 
 /// The replication factor of a cluster's first topic. While the cluster has fewer nodes, the topic has fewer replicas.
 const FIRST_REPLICATION: u32 = 3;
@@ -70,13 +70,15 @@ impl Catalogue {
             .iter()
             .filter(|(_, other)| other.state != NodeState::Removed && other.uuid != node.uuid);
         if let Some((id, other)) = others.into_iter().find(|(_, other)| other.name == node.name) {
-            return Err(foreign(format!(
+            let message = format!(
                 "the name {name} belongs to node {id}, which has a different data directory (uuid \
                  {uuid}): a wiped directory is a new node: start it under another --node-name, or \
                  `duramen node replace {name}`",
                 name = node.name,
                 uuid = other.uuid
-            )));
+            );
+            let detailed_reason = Some(DetailedReason::NodeNameTaken);
+            return Err(Rejection { detailed_reason, ..foreign(message) });
         }
         let known = self.nodes.iter().find(|(_, known)| known.uuid == node.uuid);
         let (id, state) = match known {

@@ -8,7 +8,9 @@ use crate::cluster::check::{self, PARTITIONS_MAX};
 use crate::cluster::command::{Outcome, Rejection};
 use crate::cluster::placement::NodeLoads;
 use duramen_model::released_texts::NO_TOPIC;
-use duramen_model::{FIRST_TOPIC, Feature, NodeId, Offset, ReplicaId, TopicId, TopicName};
+use duramen_model::{
+    DetailedReason, FIRST_TOPIC, Feature, NodeId, Offset, ReplicaId, TopicId, TopicName,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Catalogue {
@@ -200,8 +202,11 @@ impl Catalogue {
 }
 
 pub(super) fn unknown_topic(name: &TopicName) -> Rejection {
-    not_found(format!(
-        "{NO_TOPIC} {name}: `duramen topic list` shows all, `duramen topic create {name}` \
+    Rejection::unknown(
+        DetailedReason::UnknownTopic,
+        format!(
+            "{NO_TOPIC} {name}: `duramen topic list` shows all, `duramen topic create {name}` \
          makes it"
-    ))
+        ),
+    )
 }

@@ -2,11 +2,10 @@
 //! it replays the controller's log, so the results must never change once they are released.
 
 use super::{NodeMaintenance, PartitionPin, PinState, PlacementChange, PlacementOverrides};
-use crate::access::AUDIT_TOPIC;
 use crate::cluster::apply::not_now;
 use crate::cluster::catalogue::{Catalogue, NodeState, Placement, ReplicaState, Topic};
 use crate::cluster::command::{Command, Rejection, RejectionKind};
-use duramen_model::{GroupId, NodeId, TopicName};
+use duramen_model::{AUDIT_TOPIC, GroupId, NodeId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl PlacementOverrides {

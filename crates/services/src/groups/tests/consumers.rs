@@ -271,14 +271,14 @@ impl GroupClientPermissions for SingleTopicPermissions {
 
     fn check_consume(&self, topic: Option<&TopicName>) -> Result<(), GroupError> {
         let may = topic.is_none_or(|topic| topic.as_str() == self.0);
-        if may { Ok(()) } else { Err(GroupError::Denied(String::new())) }
+        if may { Ok(()) } else { Err(GroupError::missing_permission(String::new())) }
     }
 }
 
 #[test]
 fn a_member_gets_only_topics_that_it_may_consume_and_strangers_cannot_disturb_it() {
     let mut world = GroupHarness::new(1);
-    let denied = GroupError::Denied(String::new());
+    let denied = GroupError::missing_permission(String::new());
     let by =
         |topic| Some(Arc::new(SingleTopicPermissions(topic)) as Arc<dyn GroupClientPermissions>);
     let all = |join: &mut ConsumerHeartbeat| join.pattern = Some(".*".into());

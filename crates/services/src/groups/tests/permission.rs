@@ -23,7 +23,7 @@ impl GroupClientPermissions for ConsumePermissions {
 
     fn check_consume(&self, topic: Option<&TopicName>) -> Result<(), GroupError> {
         let may = topic.map_or(!self.0.is_empty(), |topic| self.0.contains(&topic.as_str()));
-        if may { Ok(()) } else { Err(GroupError::Denied("no".into())) }
+        if may { Ok(()) } else { Err(GroupError::missing_permission("no".into())) }
     }
 
     fn is_granted_group(&self, group: &str) -> bool {
@@ -47,7 +47,7 @@ fn is_denied(
     topics: &'static [&'static str],
     request: GroupRequest,
 ) -> bool {
-    matches!(ask(world, topics, request), Some(Err(GroupError::Denied(_))))
+    matches!(ask(world, topics, request), Some(Err(GroupError::Denied { .. })))
 }
 
 /// Returns requests of several kinds that act on the group member described by `place`.
@@ -146,7 +146,8 @@ fn a_new_coordinator_knows_the_owner_of_a_consumer_once_the_upgrade_is_finished(
         world.settle([&mut member]);
         world.change_coordinator();
         let outcome = consumer("b", &["u"]).beat(&mut world);
-        let was_denied = matches!(outcome, Err(ConsumerGroupError::Group(GroupError::Denied(_))));
+        let was_denied =
+            matches!(outcome, Err(ConsumerGroupError::Group(GroupError::Denied { .. })));
         assert_eq!(was_denied, is_upgraded, "{outcome:?}");
         member.beat(&mut world).unwrap();
     }

@@ -483,7 +483,7 @@ fn a_stranger_cannot_add_its_topic_to_an_open_group() {
             ..Default::default()
         })
     };
-    let denied = Err(GroupError::Denied("no".into()).into());
+    let denied = Err(GroupError::missing_permission("no".into()).into());
     let mut it = ShareGroupFixture::new(5, &[]);
     assert_eq!(ask(&mut it, &["u"], join("x", "u")), denied);
     it.fetch("a", 1);

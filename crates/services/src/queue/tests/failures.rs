@@ -158,7 +158,7 @@ fn one_message_is_sent_back_or_removed_and_no_other() {
     assert_eq!(sweep(&mut world, back, "q.dead", BulkQueueAction::Redrive), Ok(()));
     assert!(matches!(
         sweep(&mut world, back, "", BulkQueueAction::Redrive),
-        Err(QueueError::NotNow(_))
+        Err(QueueError::NotDeadLetter { .. })
     ));
     assert_eq!(sweep(&mut world, gone, "", BulkQueueAction::Purge), Ok(()));
     world.change_leader();
@@ -167,7 +167,7 @@ fn one_message_is_sent_back_or_removed_and_no_other() {
     assert_eq!(world.lease("q.dead", 9).iter().map(|dead| dead.id).collect::<Vec<_>>(), [stays]);
     assert!(matches!(
         sweep(&mut world, stays, "", BulkQueueAction::Redrive),
-        Err(QueueError::NotNow(_))
+        Err(QueueError::Leased { .. })
     ));
 }
 
