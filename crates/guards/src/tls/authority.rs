@@ -177,7 +177,7 @@ impl Authority {
     pub fn read(cert: (&Path, &[u8]), key: (&Path, &[u8])) -> Result<Self, IssueError> {
         let chain: Vec<CertificateDer<'static>> =
             parse_pem_sections(cert, "the certificate of a CA")?;
-        let pem = normalize_pem(key.0, key.1)?;
+        let pem = normalize_pem(key.1);
         let pair = KeyPair::from_pem(&String::from_utf8_lossy(&pem)).map_err(|_| {
             TlsError::content(key.0, "it does not hold a private key (PKCS 8) in PEM")
         })?;

@@ -53,7 +53,7 @@ pub(super) fn parse_pem_sections<T: PemObject>(
     (file, pem): PemFileContents<'_>,
     what: &str,
 ) -> Result<Vec<T>, TlsError> {
-    let parts: Result<Vec<T>, _> = T::pem_slice_iter(&normalize_pem(file, pem)?).collect();
+    let parts: Result<Vec<T>, _> = T::pem_slice_iter(&normalize_pem(pem)).collect();
     let parts = parts.map_err(|error| {
         TlsError::content(file, format!("it is not valid PEM text: {error}; expected {what}"))
     })?;
@@ -152,11 +152,10 @@ impl Credentials {
         let roots = roots_of(ca.0, &authorities)?;
         let chain: Vec<CertificateDer<'static>> = parse_pem_sections(cert, "a certificate")?;
         let identity = Identity::of(&chain[0]).map_err(|error| TlsError::content(cert.0, error))?;
-        let private =
-            PrivateKeyDer::from_pem_slice(&normalize_pem(key.0, key.1)?).map_err(|_| {
-                // The error must not quote the file, because its text may contain a private key.
-                TlsError::content(key.0, "it does not hold a private key in PEM without a password")
-            })?;
+        let private = PrivateKeyDer::from_pem_slice(&normalize_pem(key.1)).map_err(|_| {
+            // The error must not quote the file, because its text may contain a private key.
+            TlsError::content(key.0, "it does not hold a private key in PEM without a password")
+        })?;
         if let Some(reason) = unfit(&chain[0]) {
             return Err(TlsError::content(cert.0, reason));
         }

@@ -2,7 +2,6 @@
 
 use super::credentials::Credentials;
 use super::revocation::{self, Crl};
-use duramen_model::decode_text;
 use std::fmt;
 use std::io::{self, Read};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -144,10 +143,10 @@ impl TlsFiles {
 /// Normalises PEM text for the parser: removes a byte-order mark, and starts each section on a new line. If a file does
 /// not end with a line break, `cat` joins it to the next one as `-----END …----------BEGIN …-----`, and the parser
 /// would silently skip the second section.
-pub(super) fn normalize_pem(file: &Path, pem: &[u8]) -> Result<Vec<u8>, TlsError> {
+pub(super) fn normalize_pem(pem: &[u8]) -> Vec<u8> {
     const BEGIN: &str = "-----BEGIN ";
-    let pem = decode_text(pem)
-        .map_err(|error| TlsError::content(file, format!("it is not PEM: {error}")))?;
+    // The sections are ASCII. The comments between them may have any encoding, so invalid bytes are no error.
+    let (pem, ..) = encoding_rs::UTF_8.decode(pem);
     let mut lines = String::with_capacity(pem.len());
     let mut rest = &*pem;
     while let Some((before, after)) = rest.split_once(BEGIN) {
@@ -159,7 +158,7 @@ pub(super) fn normalize_pem(file: &Path, pem: &[u8]) -> Result<Vec<u8>, TlsError
         rest = after;
     }
     lines.push_str(rest);
-    Ok(lines.into_bytes())
+    lines.into_bytes()
 }
 
 /// Like [`read`], but returns `None` if the file does not exist.

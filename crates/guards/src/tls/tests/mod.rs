@@ -327,6 +327,7 @@ fn every_part_of_a_file_counts_however_the_file_was_put_together() {
         format!("{one} {other}").into_bytes(),
         format!("\u{feff}{one}\r\n{other}").into_bytes(),
         utf16,
+        [&b"friendlyName: J\xfcrgen\n"[..], format!("{one}\n{other}").as_bytes()].concat(),
     ] {
         let file = dir.join("both.pem");
         #[allow(clippy::disallowed_methods, reason = "a test writes the files of certificates")]
