@@ -28,7 +28,7 @@ class Upgrade:
         self.nodes = [first, Node(home, "n2", "n2", first), Node(home, "n3", "n3", first)]
         self.root = Client(new, home, "root", self.nodes)
         self.loads: list[Load] = []
-        self.schemas = Schemas() if old.has("schema") else None
+        self.schemas = Schemas()
 
     def begin(self) -> None:
         for node in self.nodes:
@@ -38,9 +38,7 @@ class Upgrade:
         root, app = replace(self.root, program=self.old), replace(self.root, program=self.old, name="app")
         root.run("acl", "add", "root", "*", "*")
         root.run("acl", "add", "app", "*", "produce,consume")
-        kinds: list[type[Load]] = [Pipe]
-        kinds += [Group, Jobs] if self.old.has("queue") else []
-        kinds += [Transactions, Compacted, Tiered] if self.old.has("transaction") else []
+        kinds: list[type[Load]] = [Pipe, Group, Jobs, Transactions, Compacted, Tiered]
         self.loads = [kind(root, app, self.stack) for kind in kinds]
         for load in self.loads:
             load.start()
@@ -59,14 +57,12 @@ class Upgrade:
             load.until_done(goal)
         for node in self.nodes:
             self.assert_guarded(node)
-        if self.old.has("transaction"):
-            self.root.run("topic", "compact", "users")
-        if self.schemas:
-            # Each node passes requests to the registry's leader, which runs either version.
-            self.schemas.add_more(replace(self.root, program=self.old))
-            self.schemas.import_again(self.root)
-            for node in self.nodes:
-                self.schemas.check(replace(self.root, nodes=[node]))
+        self.root.run("topic", "compact", "users")
+        # Each node passes requests to the registry's leader, which runs either version.
+        self.schemas.add_more(replace(self.root, program=self.old))
+        self.schemas.import_again(self.root)
+        for node in self.nodes:
+            self.schemas.check(replace(self.root, nodes=[node]))
 
     def assert_guarded(self, node: Node) -> None:
         denied = Client(self.new, self.home, "stranger", [node]).attempt("consume", "lines")
@@ -93,8 +89,7 @@ class Upgrade:
         assert replace(reader, name="app").read("lines"), "the rule that permits this is only in the backup"
         for load, done in zip(self.loads, steps, strict=True):
             load.check(reader, done)
-        if self.schemas:
-            self.schemas.check(reader)
+        self.schemas.check(reader)
         protocol = int(reader.ask("cluster", "status")["protocol"])
         node.stop()
         print(f"  {name}: restored whole")
@@ -105,13 +100,11 @@ class Upgrade:
         protocol = self.root.ask("cluster", "status")["protocol"]
         for number, program in [(1, self.new), (2, self.new), (1, self.old), (3, self.new)]:
             self.restart(number, program)
-        if self.old.has("backup"):
-            self.back_up(self.old, "backup-of-mixed-versions")
+        self.back_up(self.old, "backup-of-mixed-versions")
         for number, program in [(1, self.new), (2, self.old), (2, self.new)]:
             self.restart(number, program)
         assert self.root.ask("cluster", "status")["protocol"] == protocol
-        if self.old.has("backup"):
-            self.back_up(self.new, "backup-before-the-finish")
+        self.back_up(self.new, "backup-before-the-finish")
         self.root.run("cluster", "finish-upgrade")
         self.settle("the upgrade is finished")
         finished = self.root.ask("cluster", "status")["protocol"]

@@ -22,9 +22,6 @@ NO_PERMISSION = 77
 class Program:
     path: str
 
-    def has(self, command: str) -> bool:
-        return subprocess.run([self.path, "help", command], capture_output=True, check=False).returncode == 0
-
 
 class Node:
     """A directory and its addresses."""
@@ -38,10 +35,8 @@ class Node:
         settings.write_text(SETTINGS % (self.home / "tls/nodes" / self.name, "5a" * 32))
         words = [program.path, "serve", f"--config={settings}", f"--data-dir={self.directory}"]
         words += [f"--node-name={self.name}", *([f"--join={self.join.addresses['gossip']}"] if self.join else [])]
-        # The release that brought the work queue also brought Kafka's port.
-        ports = [port for port in PORTS if port != "kafka" or program.has("queue")]
-        words += [f"--{port}-addr={self.addresses[port]}" for port in ports]
-        store = {"DURAMEN_STORE_URL": str(self.home / "store")} if program.has("backup") else {}
+        words += [f"--{port}-addr={self.addresses[port]}" for port in PORTS]
+        store = {"DURAMEN_STORE_URL": str(self.home / "store")}
         with self.directory.with_suffix(".log").open("ab") as log:
             self.process = subprocess.Popen(words, stdout=log, stderr=log, env=os.environ | store)
 

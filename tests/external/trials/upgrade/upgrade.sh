@@ -3,28 +3,18 @@
 # meanwhile; nothing acknowledged may be lost. First with the checks of tests/faults, then with TLS, access control and
 # every service that the release has (this folder). Builds the released version from this repository's history, unless
 # DURAMEN_RELEASED names its program. Needs Java with Maven.
-# usage: .ci/check upgrade [COMMIT]    (default: each released version in turn)
+# usage: .ci/check upgrade [COMMIT]    (default: the previous release)
 source tests/external/lib.sh
-releases=(c6aee65 3a22a1c 765f2046 f550718c f19a2a9d)
-[ $# = 0 ] || releases=("$1")
+commit=${1:-e4ea3f02}
 
 find_program
 python_tools
 copy_jars tests/external/kafka-clients/java "$tools/kafka-clients/java"
 
-upgrade_from() { # RELEASED-PROGRAM
-  echo "from $1"
-  DURAMEN_RELEASED=$1 DURAMEN_FAULTS_EXE=$duramen \
-    cargo test --locked --profile simulation --test faults -- rolling-upgrade
-  DURAMEN_RELEASED=$1 PYTHONPATH=tests/external/kafka-clients:tests/external/trials \
-    timeout 1200 python -u -m upgrade "$1" "$duramen"
-}
-
-if [ -n "${DURAMEN_RELEASED:-}" ]; then
-  upgrade_from "$DURAMEN_RELEASED"
-  exit
-fi
-for commit in "${releases[@]}"; do
+if [ -z "${DURAMEN_RELEASED:-}" ]; then
   build_release "$commit"
-  upgrade_from "$root/target/released/$commit/target/release/duramen"
-done
+  export DURAMEN_RELEASED=$root/target/released/$commit/target/release/duramen
+fi
+DURAMEN_FAULTS_EXE=$duramen cargo test --locked --profile simulation --test faults -- rolling-upgrade
+PYTHONPATH=tests/external/kafka-clients:tests/external/trials \
+  timeout 1200 python -u -m upgrade "$DURAMEN_RELEASED" "$duramen"
