@@ -6,7 +6,6 @@ use duramen_sim::simulate;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 const CLIENTS: u32 = 16;
-const RAISES: u32 = 2000;
 const KILLS: u32 = 4;
 
 /// `None` for the error of a node of the harness whose disk was cut off a moment before its ports. A process that is
@@ -34,6 +33,16 @@ async fn raise(table: &TopicKeys) {
 
 #[test]
 fn sixteen_clients_raise_a_counter_through_kills_of_leaders_and_it_ends_exact() {
+    raise_through_kills(200);
+}
+
+#[test]
+#[ignore = "takes minutes, because most of the competing writes fail; `.ci/check soak` runs it"]
+fn sixteen_clients_raise_a_counter_for_long() {
+    raise_through_kills(2000);
+}
+
+fn raise_through_kills(raises: u32) {
     let mut cluster = Cluster::start(3);
     create(&cluster.client(1), (1, 3), TABLE).unwrap();
     cluster.until_healthy();
@@ -41,7 +50,7 @@ fn sixteen_clients_raise_a_counter_through_kills_of_leaders_and_it_ends_exact() 
     let begun = AtomicU32::new(0);
     let done = AtomicU32::new(0);
     let count = async |table: &TopicKeys| {
-        while begun.fetch_add(1, Ordering::Relaxed) < RAISES {
+        while begun.fetch_add(1, Ordering::Relaxed) < raises {
             raise(table).await;
             done.fetch_add(1, Ordering::Relaxed);
         }
@@ -51,7 +60,7 @@ fn sixteen_clients_raise_a_counter_through_kills_of_leaders_and_it_ends_exact() 
             scope.spawn(|| block_on(futures_util::future::join_all(clients.iter().map(count))));
         for kill in 1..=KILLS {
             // In steps, each of which has the whole patience of a wait.
-            while done.load(Ordering::Relaxed) < kill * RAISES / (KILLS + 1) && !load.is_finished()
+            while done.load(Ordering::Relaxed) < kill * raises / (KILLS + 1) && !load.is_finished()
             {
                 let before = done.load(Ordering::Relaxed);
                 cluster.until("the counter rises", |_| {
@@ -63,7 +72,7 @@ fn sixteen_clients_raise_a_counter_through_kills_of_leaders_and_it_ends_exact() 
             cluster.restart(leader);
         }
     });
-    assert_eq!(get(&clients[0], "counter").unwrap(), RAISES.to_string());
+    assert_eq!(get(&clients[0], "counter").unwrap(), raises.to_string());
 }
 
 #[test]
