@@ -52,9 +52,13 @@ renders 'name: log-duramen-policy' --is-upgrade "${with_policy[@]}" || fail "pod
 ! renders pre-upgrade --set leaveBeforeScaleIn=false "${with_policy[@]}" || fail "Argo CD would load a policy too early"
 ! renders pre-upgrade --set leaveBeforeScaleIn=false || fail "Argo CD would run a job before the first node exists"
 ! renders CronJob --set backup=null,store=null || fail "backups are scheduled by default"
-for text in 'concurrencyPolicy: Forbid' '--keep=14$' 'absent(duramen_backup_age_seconds' 'DURAMEN_ALERTS_BACKUP_AGE_MAX.*26h' 'service=.*-nodes.*no_majority' 'DURAMEN_STORE_URL'; do
+for text in 'concurrencyPolicy: Forbid' '--keep=14$' 'absent(duramen_backup_age_seconds' 'DURAMEN_ALERTS_BACKUP_AGE_MAX.*26h' 'DURAMEN_STORE_URL'; do
   renders "$text" -f tests/external/deploy/buckets.yaml || fail "with buckets, the chart lacks $text"
 done
+# Helm folds long expressions, so join the lines.
+grep -q 'service="log-duramen-nodes", kind="no_majority"' \
+  <<<"$(helm template log $chart -f tests/external/deploy/buckets.yaml | tr -s '\n ' ' ')" ||
+  fail "the chart's alert rules are not narrowed to its own nodes"
 renders ACCESS_KEY_FILE -f tests/external/deploy/buckets.yaml || fail "new keys for the store would need a restart"
 ! renders KEY_ID_FILE -f tests/external/deploy/buckets.yaml --set settings.store.access_key_id=a ||
   fail "the store's key files conflict with a key in the settings"

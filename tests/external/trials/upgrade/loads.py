@@ -16,10 +16,8 @@ from nodes import wait
 from .site import Client
 
 KAFKA_SECONDS_MAX = 60
-# Bugs of released versions that fail an enqueue during a restart. The version under test prints neither text.
+# Bugs of released versions that fail an enqueue during a restart. The version under test does not print these texts.
 RELEASED_ENQUEUE_ERRORS = (
-    # A node of 0.4.0 meets a leadership transfer.
-    "the shard's leader has changed, and the messages may have been stored anyway",
     # The released command cannot reconnect to a node that has just stopped, and does not try another one.
     "was lost\ncause: Connection refused",
 )
