@@ -81,10 +81,12 @@ fn an_ambiguous_csv_file_is_an_error_that_names_line_and_remedy() {
     let files: [(&[u8], usize, &str, &str); _] = [
         (b"a,b;c\nx,y;z\n", 0, "line 1 can be split", "--separator ';'"),
         (b"Report\na,b\nx,y\n", 0, "line 2 has a value in column 2", "--header-line 2"),
+        (b"sep=;\na;b\nx;y\n", 0, "line 1 is not a row", "--header-line 2"),
+        (b"sep=,\nname\nada\n", 0, "line 1 is not a row", "--separator"),
+        (b"sep=:\na:b\nx:y\n", 0, "line 1 is not a row", "--separator"),
         (b"By,Ada\nOn,Monday\n\na,b,c\nx,y,z\n", 0, "line 4 has a value", "--header-line 4"),
         (b"ada,1\nbob,2\n", 0, "line 1 cannot be the header", "--columns"),
         (b"a,a\nx,y\n", 0, "line 1 cannot be the header", "two columns are called \"a\""),
-        (b"sep=;\na;b\nx;y\n", 0, "line 2 has a value in column 2", "--header-line 2"),
         (b",b\n0,y\n", 0, "line 2 has a value in column 1", "--columns a,b,… --from-line 2"),
         (b"a,b\nx,y,\n", 0, "line 2 has 3 cells", "--columns"),
         (b"a,,c\nx,y,z\n", 0, "line 2 has a value in column 2", "--from-line 2"),

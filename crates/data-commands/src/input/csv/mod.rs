@@ -51,6 +51,12 @@ impl CsvReader {
         if line.number < first_line || (self.head.is_empty() && line.text.trim().is_empty()) {
             return Ok(());
         }
+        if line.number == 1 && matches!(line.text.as_bytes(), [b's', b'e', b'p', b'=', _, b'\n']) {
+            let cause = "it is Excel's name of the separator";
+            let advice = "give that character as --separator, and skip the line with --header-line 2, \
+                          or with --from-line 2 if you give --columns";
+            return Err(InputError::new(1, "is not a row", cause, advice).into());
+        }
         let is_comment = comments::is_prose(line.text) || line.text.trim().is_empty();
         if is_comment && self.comments == self.head.len() {
             self.comments += 1;
