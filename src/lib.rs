@@ -54,8 +54,7 @@ pub mod backup;
 mod clustering;
 #[doc(hidden)]
 pub mod diagnosis;
-#[doc(hidden)]
-pub mod history;
+mod history;
 mod hosting;
 mod integrity;
 mod memory;

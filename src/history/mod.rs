@@ -235,10 +235,6 @@ impl HistoryStateMachine {
         self.enter_state(state, reason);
     }
 
-    pub fn policy(&self) -> TopicCompactionPolicy {
-        self.policy
-    }
-
     /// Returns the replica's tiering state, or `None` if its topic is not tiered.
     pub fn tier(&self) -> Option<&ReplicaTieringState> {
         self.tier.as_ref()

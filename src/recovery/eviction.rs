@@ -55,9 +55,9 @@ async fn run(
 }
 
 fn reason() -> String {
-    format!(
+    String::from(
         "this node was given up as lost by `duramen cluster recover`, and must never run on this data directory \
          again: start it with an empty one to join as a new node; `duramen recover` can still read \
-         the old one"
+         the old one",
     )
 }

@@ -1,7 +1,7 @@
 //! The objects that hold a tiered topic's old records in an object store. `docs/dev/formats/tiered.md` describes them.
 //!
 //! Start with `object.rs` and `listing.rs`, which interpret the names in the store. `objects.rs` lists and copies
-//! objects. [`crate::history::tiering`] decides what a replica uploads and deletes.
+//! objects. `history/tiering/` decides what a replica uploads and deletes.
 
 pub(crate) mod floor;
 mod listing;

@@ -298,7 +298,7 @@ fn a_forwarded_request_is_authorized_as_its_client_and_only_nodes_may_forward() 
         let error = block_on(forwarded_to(leader, believed.clone())).unwrap();
         error.map_or(Ok(()), |error| {
             assert_ne!(error.code, Code::PermissionDenied as i32, "{error:?}");
-            Err(error)
+            Err(Box::new(error))
         })
     });
     // A caller without proof cannot join as a node.

@@ -400,7 +400,7 @@ fn as_text(group: &GroupDescription, names: &NodeNamesById) -> String {
     );
     let assignor = if group.assignor.is_empty() { dash() } else { group.assignor.clone() };
     let kind = &group.group_type;
-    writeln!(text, "type: {}, assignor: {}", one_line(&kind), one_line(&assignor))
+    writeln!(text, "type: {}, assignor: {}", one_line(kind), one_line(&assignor))
         .expect("a string");
     if !group.rebalanced_because.is_empty() {
         writeln!(text, "last rebalance: {}", one_line(&group.rebalanced_because))

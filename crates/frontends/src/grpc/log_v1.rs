@@ -61,7 +61,7 @@ fn propose(
     let forward_for = (!is_forwarded).then_some(&*auth);
     let appended = route.append(FIRST_TOPIC, None, 0, what, forward_for, permissions.client());
     appended.map_err(|error| match error {
-        RoutedAppendError::Produce(error) => produce_rejection(error.into()),
+        RoutedAppendError::Produce(error) => produce_rejection(error),
         other => other.into(),
     })
 }
