@@ -67,7 +67,9 @@ struct GroupOrTransactionalIdAcl {
 
 /// A casbin enforcer for an operator's model and policy files.
 pub struct Files {
-    enforcer: Box<Enforcer>,
+    /// Calls casbin. Its types stay behind `dyn`, because nearly every future holds a `Gate`, and the compiler would
+    /// otherwise walk through casbin's script engine each time it checks that a future is `Send`.
+    enforce: Box<dyn Fn(&str, Action) -> bool + Send + Sync>,
     is_empty: bool,
     /// Cached decisions by subject and action. The key needs no object, because every request is evaluated with the
     /// object `*`, as in proglog.
@@ -187,8 +189,11 @@ impl Evaluator {
         }
         let is_empty = rules.is_empty();
         let rules = rules.into_iter().map(|(_, fields)| fields).collect();
-        let enforcer = Box::new(enforcer(model, rules, roles)?);
-        Ok(Self::Files(Files { enforcer, is_empty, decision_cache: Mutex::default() }))
+        let enforcer = enforcer(model, rules, roles)?;
+        let enforce = Box::new(move |subject: &str, action: Action| {
+            enforcer.enforce((subject, ANYONE, action.name())).unwrap_or(false)
+        });
+        Ok(Self::Files(Files { enforce, is_empty, decision_cache: Mutex::default() }))
     }
 
     /// Returns whether the policy permits the request. A request that cannot be evaluated is denied.
@@ -286,8 +291,8 @@ impl Files {
         if let Some(known) = lock_cache().get(&cache_key) {
             return *known;
         }
-        let evaluate = || self.enforcer.enforce((subject, ANYONE, action.name()));
-        let is_permitted = matches!(catch_unwind(AssertUnwindSafe(evaluate)), Ok(Ok(true)));
+        let evaluate = || (self.enforce)(subject, action);
+        let is_permitted = catch_unwind(AssertUnwindSafe(evaluate)).unwrap_or(false);
         let mut lock_cache = lock_cache();
         if lock_cache.len() >= CACHED_DECISIONS_MAX {
             lock_cache.clear();
