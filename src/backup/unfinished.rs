@@ -135,6 +135,8 @@ impl UnfinishedBackup {
         let mut notes = 0;
         loop {
             let note = match store.get(&note_key(name, notes)).await {
+                // S3 denies the read of a missing object to a caller who may not list the bucket. Without a note, its
+                // files are uploaded again, so nothing is lost.
                 Err(error) if error.is_not_found() || error.is_denied() || error.is_archived() => {
                     None
                 }
