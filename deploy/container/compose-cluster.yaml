@@ -9,6 +9,8 @@ x-node: &node
 # The nodes bootstrap the cluster together, so one that has lost its volume cannot start a second cluster. To let it
 # join again, run `duramen node remove NAME` in another container.
 x-cluster: &cluster
+  # For development: no TLS, and ports that are published on loopback only. Remove this when you set up TLS.
+  DURAMEN_INSECURE_LISTEN: "true"
   DURAMEN_CLUSTER_FOUNDERS: n1,n2,n3
   DURAMEN_GOSSIP_JOIN: n1:8401,n2:8401,n3:8401
 services:

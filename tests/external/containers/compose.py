@@ -4,6 +4,7 @@ usage: compose.py PATH/TO/duramen [STEP…]
 """
 
 import json
+import secrets
 import sys
 from pathlib import Path
 from typing import Any
@@ -148,7 +149,7 @@ def check_listeners(file: Path, services: list[str], published: list[str]) -> No
 def check_volumes() -> None:
     """Starts from the volumes of 0.4.0's file, in which n1 bootstrapped alone. Then n1 is absent, and then empty."""
     released = Path("released.yaml")
-    text = CLUSTER.read_text().replace("      <<: *cluster\n", "")
+    text = CLUSTER.read_text().replace("<<: *cluster", 'DURAMEN_INSECURE_LISTEN: "true"')
     for node in NODES[1:]:
         text = text.replace(f'"--node-name={node}"', f'"--node-name={node}", "--join=n1:8401"')
     released.write_text(text)
@@ -181,16 +182,31 @@ def check_manual() -> None:
     end(shell)
 
 
+def refusal(name: str, *flags: str) -> str:
+    """Returns the log of a container whose node must reject its configuration."""
+    run("podman", "run", "--detach", "--pull=never", f"--name={name}", *flags, "duramen")
+    state = ["podman", "inspect", "--format={{.State.Status}} {{.State.ExitCode}}", name]
+    until(f"the node in {name} refuses to start", lambda: run(*state).split() == ["exited", "78"], 30)
+    return log_of(name)
+
+
+def check_closed() -> None:
+    """Without an option the node does not start, and names the option that the manual uses."""
+    assert "--insecure-listen" in refusal("closed")
+
+
 def check_tls() -> None:
     run(DURAMEN, "tls", "init")
     run(DURAMEN, "tls", "node", "secure")
-    flags = """--detach --pull=never --name=secure --hostname=secure --volume=./duramen-tls/nodes/secure:/tls:U
-        --env=DURAMEN_TLS_DIR=/tls"""
-    run("podman", "run", *flags.split(), "duramen")
+    flags = ["--hostname=secure", "--volume=./duramen-tls/nodes/secure:/tls:U", "--env=DURAMEN_TLS_DIR=/tls"]
+    assert "gossip.key" in refusal("keyless", *flags)
+    flags.append(f"--env=DURAMEN_GOSSIP_KEY={secrets.token_hex()}")
+    run("podman", "run", "--detach", "--pull=never", "--name=secure", *flags, "duramen")
     until("the image's health check passes", lambda: succeeds("podman", "healthcheck", "run", "secure"), 30)
 
 
 STEPS = {
+    "closed": check_closed,
     "manual": check_manual,
     "single": lambda: check_listeners(SINGLE, ["duramen"], ["localhost:9092"]),
     "cluster": lambda: check_listeners(CLUSTER, NODES, ["localhost:19091", "localhost:19092", "localhost:19093"]),

@@ -106,6 +106,7 @@ compose_tool
 for file in deploy/container/compose*.yaml; do docker-compose -f "$file" config --quiet; done
 sed s/ports:/port:/ deploy/container/compose-cluster.yaml >"$work/wrong.yaml"
 ! docker-compose -f "$work/wrong.yaml" config --quiet 2>/dev/null || fail "a wrong compose file passes"
+! grep -v '^#' deploy/container/Containerfile | grep -i insecure || fail "the image is open by default"
 ! grep -r 'podman build' deploy docs | grep -v -- '--format docker' || fail "this image would lack its health check"
 
 cp -r deploy "$work"
