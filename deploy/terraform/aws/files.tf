@@ -1,5 +1,7 @@
 # Nodes fetch their files from a bucket, each only its own. User data would show keys to all who may describe instances.
 locals {
+  admin = coalesce(var.admin, "root")
+
   settings = {
     for name, node in local.nodes : name => {
       node    = { name = name, labels = ["rack=${node.zone}"] }
@@ -7,6 +9,7 @@ locals {
       http    = { addr = "0.0.0.0:8080" }
       kafka   = { addr = "0.0.0.0:9092", advertised_addr = "${node.host}:9092" }
       tls     = { dir = "/etc/duramen" }
+      access  = local.access
       cluster = { advertise_rpc = "${node.host}:8400", founders = keys(local.nodes) }
       gossip = {
         addr = "${node.ip}:8401"
@@ -14,6 +17,13 @@ locals {
         key  = random_bytes.gossip_key.base64
       }
     }
+  }
+
+  # As `duramen cluster init` writes it. The user's own super users are kept.
+  access = {
+    enabled     = true
+    first_admin = local.admin
+    admins      = distinct(concat([local.admin], try(var.settings.access.admins, [])))
   }
 
   files = merge([
@@ -47,6 +57,18 @@ resource "aws_s3_object" "file" {
   bucket   = aws_s3_bucket.files.id
   key      = each.key
   content  = each.value
+
+  lifecycle {
+    # Otherwise a routine replacement of an instance would lock out the clients of a cluster that has no ACLs yet.
+    precondition {
+      condition     = var.admin != null || var.clients == toset(["root"])
+      error_message = "Only one client has full access. Name it in the variable `admin`. In a running cluster, add ACLs for the others before you replace an instance (docs/operate/aws.md)."
+    }
+    precondition {
+      condition     = var.admin == null || contains(var.clients, local.admin)
+      error_message = "The administrator would have no certificate. Add its name to the variable `clients`."
+    }
+  }
 }
 
 resource "aws_iam_role" "node" {

@@ -40,8 +40,14 @@ variable "client_cidrs" {
   default     = []
 }
 
+variable "admin" {
+  description = "The client that may do everything. It must be in `clients`. Null is root, if that is the only client."
+  type        = string
+  default     = null
+}
+
 variable "clients" {
-  description = "The names of the clients that get a certificate."
+  description = "The names of the clients that get a certificate. All but `admin` are denied until they have ACLs."
   type        = set(string)
   default     = ["root"]
   validation {

@@ -25,7 +25,8 @@ def main(duramen: str) -> None:
     records = resources("aws_route53_record.").values()
     replace_file("/etc/hosts", "".join(f"{ip} {record['name']}\n" for record in records for ip in record["records"]))
     files = {name: file["content"] for name, file in resources("aws_s3_object.file").items()}
-    files |= {f"root/{name}": text for name, text in state["outputs"]["clients"]["value"]["root"].items()}
+    for client, own in state["outputs"]["clients"]["value"].items():
+        files |= {f"{client}/{name}": text for name, text in own.items()}
     for name, text in files.items():
         Path(name).parent.mkdir(exist_ok=True)
         Path(name).write_text(text)
@@ -40,7 +41,12 @@ def main(duramen: str) -> None:
     assert len({node["labels"]["rack"] for node in json.loads(run(duramen, "node", "list", "--json"))}) == 3
     run(duramen, "produce", "log", "hello")
     assert run(duramen, "consume", "log") == "hello\n"
-    print("Terraform's three nodes form a cluster")
+    assert json.loads(run(duramen, "acl", "list", "--json"))["on"]
+    consume = [duramen, "consume", "log", "--tls-dir=shop"]
+    assert not succeeds(*consume), "a client without an ACL has access"
+    run(duramen, "acl", "add", "shop", "log", "consume")
+    until("the ACL applies", lambda: succeeds(*consume), 30)
+    print("Terraform's three nodes form a cluster, and deny a client until it has an ACL")
 
 
 if __name__ == "__main__":

@@ -15,7 +15,38 @@ run "two_nodes_in_one_zone_are_rejected" {
   expect_failures = [var.zones]
 }
 
+run "several_clients_need_an_admin" {
+  command = plan
+  variables {
+    clients = ["root", "shop"]
+  }
+  expect_failures = [aws_s3_object.file]
+}
+
+run "the_admin_needs_a_certificate" {
+  command = plan
+  variables {
+    admin = "ops"
+  }
+  expect_failures = [aws_s3_object.file]
+}
+
+run "root_is_the_default_admin" {
+  command = plan
+  variables {
+    settings = { access = { admins = ["ops"] } }
+  }
+  assert {
+    condition     = local.access.first_admin == "root" && join(",", local.access.admins) == "root,ops"
+    error_message = "The super users are not root and those of the user's settings."
+  }
+}
+
 run "three_nodes" {
+  variables {
+    admin   = "root"
+    clients = ["root", "shop"]
+  }
   assert {
     condition     = [for disk in aws_ebs_volume.data : disk.availability_zone] == [for net in aws_subnet.node : net.availability_zone]
     error_message = "A disk is not in the zone of its node."
