@@ -7,6 +7,9 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: [] # names of secrets
 
+# Runs without TLS, so that every pod that reaches the nodes has full access. Ignored with tls.enabled.
+insecure: false
+
 # Change it with `helm upgrade`, never with `kubectl scale`: nodes must leave before their pods end.
 replicas: 3
 # Whether pods with empty volumes may start a new cluster. Turn it off for a restore.
@@ -20,9 +23,9 @@ minReadySeconds: 10
 # Must exceed the setting shutdown.grace (10 s) by at least 10.
 terminationGracePeriodSeconds: 30
 clusterDomain: cluster.local
-# Recommended. Each node advertises a service of its own, so that clients need not wait for DNS caches after a restart.
+# Each node advertises a service of its own, so that clients need not wait for DNS caches after a restart.
 # Certificates that you create yourself must have the name POD.NAMESPACE.svc.CLUSTER-DOMAIN.
-podServices: false
+podServices: true
 
 # An upgrade cannot change these: see "Grow the volumes" in docs/operate/kubernetes.md.
 storage:
@@ -41,19 +44,23 @@ zones:
   whenUnsatisfiable: ScheduleAnyway
 
 tls:
-  # Uses the secrets NAME-0-tls, NAME-1-tls, …, NAME-admin-tls and, for a ServiceMonitor, NAME-metrics-tls.
+  # Uses the secrets NAME-0-tls, NAME-1-tls, … and NAME-admin-tls. A ServiceMonitor also needs NAME-metrics-tls, and
+  # backups need NAME-backup-tls.
   enabled: false
   # The cert-manager issuer that fills them, as in `{name: my-ca, kind: ClusterIssuer}`. Empty: you create them.
   issuerRef: {}
   # Hides the other nodes' keys from each node's container, with a sidecar.
-  ownKeyOnly: false
+  ownKeyOnly: true
 
+# With TLS, set one of these two.
 access:
-  # Lines for `duramen acl load`. Turns access control on, and needs TLS.
+  # Lines for `duramen acl load`, which replace all ACLs at each upgrade. Turns access control on.
   policy: []
+  # true turns access control on, and leaves the ACLs to you. With false, every client with a certificate has full access.
+  enabled: null
 
 # An OpenID Connect provider whose tokens the nodes accept.
-# For clients without a certificate, also set access.policy, and settings.tls.client_certificates to "optional".
+# For clients without a certificate, also turn access control on, and set settings.tls.client_certificates to "optional".
 oidc:
   issuer: "" # its URL, as in https://login.example.net/realms/company; empty: none
   # A config map whose entry `ca.crt` has the CAs for the provider's certificate. The image has none.
@@ -89,9 +96,9 @@ backup:
   # Either a bucket, as s3://BUCKET/PREFIX, or the name of a persistent volume claim.
   url: ""
   existingClaim: ""
-  # Connects as the client `backup`, with the secret NAME-backup-tls. Under access.policy, that client cannot change
-  # users or ACLs. Needs TLS.
-  ownCertificate: false
+  # Connects as the client `backup`, with the secret NAME-backup-tls. Under access control, that client cannot change
+  # users or ACLs. With false, the job connects as `admin`. null: true if there are TLS and a schedule.
+  ownCertificate: null
   keep: 7 # older backups are deleted after each successful run
   deadlineHours: 12 # a longer run is ended
   alertAfterHours: 26 # the age of the last backup that raises an alert

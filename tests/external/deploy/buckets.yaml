@@ -12,6 +12,6 @@ backup:
   cloudRole: true
   serviceAccountName: backup
   keep: 14
-  ownCertificate: true
 tls: {enabled: true}
+access: {enabled: true}
 serviceMonitor: {enabled: true}

@@ -22,6 +22,7 @@ from load import Load
 
 DURAMEN, PREVIOUS, VALUES, *CHOSEN = sys.argv[1:]
 HAS_TLS = VALUES == "everything"
+INSECURE = f"--set=insecure={not HAS_TLS}"
 IMAGE = "localhost/duramen"
 SERVICE = f"duramen.{DOMAIN}"
 ADMIN = "duramen-admin-tls"
@@ -67,8 +68,11 @@ def start_load(name: str, kafka_settings: dict[str, str]) -> Load:
 
 def check_upgrade() -> None:
     """Upgrades the chart while the previous image stays pinned, and then the image."""
-    roll_out(tag="previous")
+    reuse = run("sh", "-c", f"! helm upgrade duramen {DEPLOY}/helm/duramen --reuse-values 2>&1")
+    assert ("--reset-then-reuse-values" if HAS_TLS else "--set insecure=true") in reuse, reuse
+    roll_out(INSECURE, tag="previous")
     roll_out()
+    run(DURAMEN, "cluster", "finish-upgrade")
 
 
 def check_restarts(load: Load) -> None:
@@ -87,7 +91,6 @@ def check_pod_services(earlier_load: Load) -> None:
     """With a Service for each pod, restarts do not stall a client that has default settings and uses the DNS cache."""
     earlier_load.finish()
     load = start_load("clicks", {})
-    roll_out("--set=podServices=true")
     assert all(node["rpc_addr"] == f"{node['name']}.{DOMAIN}:8400" for node in members()), members()
     check_restarts(load)
     load.finish()
@@ -157,11 +160,14 @@ def check_access() -> None:
 
 def check_first_policy() -> None:
     """A permitted client is never denied while an upgrade turns access control on. Needs the step `access`."""
-    roll_out("--set-json=access.policy=[]")
+    roll_out("--set-json=access.policy=[]", "--set=access.enabled=true")
+    run(DURAMEN, "produce", "orders", "x", "--tls-dir=shop")  # without a policy, the ACLs stay
+    assert not succeeds(DURAMEN, "produce", "log", "x", "--tls-dir=shop")
+    roll_out("--set=access.enabled=false")
     run(DURAMEN, "acl", "off")
     run(DURAMEN, "acl", "remove", "shop", "orders", "produce")
     values = f"--values={Path(__file__).parent}/everything.yaml"
-    upgrade = start("upgrade", DEPLOY / "ci/rollout", NAMESPACE, IMAGE, "latest", values)
+    upgrade = start("upgrade", DEPLOY / "ci/rollout", NAMESPACE, IMAGE, "latest", values, "--set=access.enabled=true")
     while upgrade.poll() is None:
         run(DURAMEN, "produce", "orders", "x", "--tls-dir=shop")
     assert upgrade.returncode == 0
@@ -172,7 +178,7 @@ def check_listeners() -> None:
     """Kafka's clients get the names that belong to the port by which they came, and records pass between the two."""
     inside, outside = f"{SERVICE}:9092", "duramen-0.log.example:9094"
     run(DURAMEN, "topic", "create", "both", "--partitions=3")
-    for address, suffix in {inside: f"duramen-nodes.{DOMAIN}:9092", outside: "log.example:9094"}.items():
+    for address, suffix in {inside: f"{DOMAIN}:9092", outside: "log.example:9094"}.items():
         brokers = json.loads(run("kcat", "-LJ", "-b", address, *KCAT_TLS.split()))["brokers"]
         assert {broker["name"] for broker in brokers} == {f"{pod}.{suffix}" for pod in pods()}, brokers
         for partition in range(3):
@@ -194,7 +200,11 @@ def check_admin_commands() -> None:
 
 def check_certificates() -> None:
     """Each node sees only its own key. A revocation and a renewal reach it without a restart."""
-    roll_out("--set=tls.ownKeyOnly=true")
+
+    def restarts() -> list[int]:
+        return [pod["status"]["containerStatuses"][0]["restartCount"] for pod in pod_objects()]
+
+    before = restarts()
     show = ["kubectl", "exec", "duramen-1", "--", "/duramen", "tls", "show"]
     assert succeeds(*show, "/tls/duramen-1") and not succeeds(*show, "/tls/duramen-0")
     run(DURAMEN, "tls", "revoke", "duramen-0-tls/client.pem", "--dir=duramen-tls")
@@ -207,7 +217,7 @@ def check_certificates() -> None:
     spec = api("GET", f"/apis/cert-manager.io/v1/namespaces/{NAMESPACE}/certificates/duramen-0")["spec"]
     renew(spec)
     until_whole()
-    assert all(pod["status"]["containerStatuses"][0]["restartCount"] == 0 for pod in pod_objects())
+    assert restarts() == before
 
 
 def check_lost_volume() -> None:
@@ -230,7 +240,7 @@ def check_backup(load: Load) -> None:
     load.finish()
     claim = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}
     api("POST", f"{CORE}/persistentvolumeclaims", {"metadata": {"name": "backups"}, "spec": claim})
-    roll_out("--set=backup.schedule=@yearly,backup.existingClaim=backups", f"--set=backup.ownCertificate={HAS_TLS}")
+    roll_out("--set=backup.schedule=@yearly,backup.existingClaim=backups")
     run("kubectl", "create", "job", "first-backup", "--from=cronjob/duramen-backup")
     run("kubectl", "wait", "--for=condition=complete", "job/first-backup", "--timeout=3m")
     if HAS_TLS:
@@ -277,7 +287,7 @@ def install() -> None:
     if is_upgrade:
         roll_out(*flags, tag="previous", deploy=Path(PREVIOUS, "deploy"))
     else:
-        roll_out(*flags)
+        roll_out(*flags, INSECURE)
 
 
 def main() -> None:

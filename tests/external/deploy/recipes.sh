@@ -5,24 +5,56 @@ source tests/external/lib.sh
 recipe_tools
 make_work_directory
 chart=deploy/helm/duramen
+# Renders the chart with the choices that it demands: with TLS access control, and otherwise insecure.
+template() { # [FLAGS…]
+  local choice=insecure=true
+  [[ $* != *tls.enabled=true* ]] || choice=access.enabled=true
+  helm template log $chart --set $choice "$@"
+}
 
 for version in 1.30 1.32 1.34 1.36; do
   for values in $chart/values.yaml tests/external/deploy/{everything,buckets}.yaml; do
-    helm lint --quiet --strict $chart --kube-version $version -f "$values"
-    helm template log $chart --kube-version $version -f "$values" >>"$work/$version.yaml"
+    helm lint --quiet --strict $chart --kube-version $version -f "$values" --set insecure=true
+    template --kube-version $version -f "$values" >>"$work/$version.yaml"
   done
-  helm template log $chart --kube-version $version --set backup.schedule=@daily,backup.existingClaim=c >>"$work/$version.yaml"
-  helm template log $chart --kube-version $version --set tls.enabled=true,tls.ownKeyOnly=true,podServices=true >>"$work/$version.yaml"
+  template --kube-version $version --set backup.schedule=@daily,backup.existingClaim=c >>"$work/$version.yaml"
+  template --kube-version $version --set tls.enabled=true,tls.ownKeyOnly=false,podServices=false >>"$work/$version.yaml"
   kubernetes-validate --strict --quiet --no-warn -k $version "$work/$version.yaml" deploy/helm/restore.yaml
 done
-helm template log $chart -s templates/disruptionbudget.yaml | sed s/maxUnavailable/maxAbsent/ >"$work/wrong.yaml"
+template -s templates/disruptionbudget.yaml | sed s/maxUnavailable/maxAbsent/ >"$work/wrong.yaml"
 ! kubernetes-validate --strict -k 1.34 "$work/wrong.yaml" >/dev/null || fail "a wrong manifest passes"
 for wrong in replicas=0 replica=3 external.enabled=true,external.domain=a external.enabled=true,tls.enabled=true \
-  'access.policy[0]=x' tls.issuerRef.name=ca backup.schedule=@daily backup.existingClaim=c store.region=r \
+  'access.policy[0]=x' access.enabled=true tls.issuerRef.name=ca backup.schedule=@daily backup.existingClaim=c store.region=r \
   store.url=s3://b,store.caConfigMap=c store.url=s3://b,store.existingSecret=s backup.ownCertificate=true; do
-  ! helm template log $chart --set "$wrong" >/dev/null 2>&1 || fail "the chart accepts $wrong"
+  ! template --set "$wrong" >/dev/null 2>&1 || fail "the chart accepts $wrong"
 done
-renders() { grep -q -- "$1" <<<"$(helm template log $chart --kube-version 1.30 "${@:2}")"; } # TEXT [FLAGS…]
+renders() { grep -q -- "$1" <<<"$(template --kube-version 1.30 "${@:2}")"; } # TEXT [FLAGS…]
+# FLAGS must fail with an error that contains TEXT.
+demands() { grep -q -- "^Error: .*$1" <<<"$(helm template log $chart "${@:2}" 2>&1)"; } # TEXT [FLAGS…]
+demands '--set insecure=true' || fail "the chart is open by default"
+demands access.enabled=true --set tls.enabled=true,insecure=true || fail "every certificate has full access by default"
+demands access.enabled=false --set 'tls.enabled=true,access.enabled=false,access.policy={x}' || fail "a policy is ignored"
+renders 'INSECURE_LISTEN, value: "false"' --set tls.enabled=true,insecure=true || fail "with TLS, a node is insecure"
+# What --reuse-values gives a release of 0.5.0.
+reused=(--is-upgrade --set 'insecure=null,podServices=false,tls.ownKeyOnly=false,backup.ownCertificate=false')
+demands '--set insecure=true' "${reused[@]}" || fail "an upgrade leaves a release open"
+for values in '' ',tls.ownKeyOnly=true,backup.schedule=@daily,backup.existingClaim=c'; do
+  demands --reset-then-reuse-values "${reused[@]}" --set "tls.enabled=true,access.policy={x}$values" ||
+    fail "an upgrade keeps the old defaults for keys"
+done
+for text in 'ACCESS_ENABLED, value: "true"' 'ADMINS, value: "admin,ops"' '"acl","add","metrics","\*","observe"' '"acl","on"'; do
+  renders "$text" --set 'tls.enabled=true,serviceMonitor.enabled=true,settings.access.admins={ops}' ||
+    fail "with access.enabled, the chart lacks $text"
+done
+! renders '"acl","load"' --is-upgrade --set tls.enabled=true || fail "an upgrade deletes the ACLs that commands have added"
+[ -z "$(template -f tests/external/deploy/buckets.yaml | grep 'name: acl-' | sort | uniq -d)" ] ||
+  fail "two containers of a job have the same name"
+! renders 'ACCESS_ENABLED\|"acl"' --set tls.enabled=true,access.enabled=false || fail "access control cannot be declined"
+renders '{name: own-tls, mountPath: /tls, readOnly' --set tls.enabled=true || fail "a node can read the keys of all nodes"
+renders wait-for-certificate --set tls.enabled=true,tls.issuerRef.name=ca || fail "a node starts without its certificate"
+! renders 'p, backup' --set 'tls.enabled=true,access.policy={x}' || fail "a client named backup may read without backups"
+renders '"acl","add","backup"' -f tests/external/deploy/buckets.yaml || fail "the backup job lacks its ACLs"
+isolated python3 tests/external/deploy/own_secrets.py
 renders 'successThreshold: 6$' || fail "a rolling restart does not pause"
 renders '/readyz?caught_up' || fail "a pod is ready before it has caught up"
 renders DURAMEN_HEALTH_CAUGHT_UP --set tls.enabled=true || fail "with TLS, a pod is ready before it has caught up"
@@ -30,9 +62,10 @@ renders DURAMEN_HEALTH_CAUGHT_UP --set tls.enabled=true || fail "with TLS, a pod
 ! renders FOUNDERS --set bootstrap=false || fail "the pods can bootstrap a cluster after a restore"
 renders GOSSIP_JOIN --set bootstrap=false,replicas=1 || fail "a single pod can bootstrap a cluster after a restore"
 renders FOUNDERS --set bootstrap=null || fail "a release of an older chart loses its founders"
-renders 'POD).default.svc.cluster.local:9092$' --set podServices=true || fail "a node does not advertise its service"
-renders 'pod-name: log-duramen-2$' || fail "turning podServices off deletes services that nodes still advertise"
-renders '- log-duramen-2.default.svc' --set tls.enabled=true,tls.issuerRef.name=ca ||
+renders 'POD).default.svc.cluster.local:9092$' || fail "a node does not advertise its service"
+renders 'pod-name: log-duramen-2$' --set podServices=false ||
+  fail "turning podServices off deletes services that nodes still advertise"
+renders '- log-duramen-2.default.svc' --set tls.enabled=true,tls.issuerRef.name=ca,podServices=false ||
   fail "turning podServices off takes an advertised name out of a certificate"
 renders --nodes=5 --set replicas=5 || fail "helm test passes although pods have not joined"
 renders INSTALLATION_MARKER || fail "Argo CD's first sync would wait for a cluster"
@@ -57,7 +90,7 @@ for text in 'concurrencyPolicy: Forbid' '--keep=14$' 'absent(duramen_backup_age_
 done
 # Helm folds long expressions, so join the lines.
 grep -q 'service="log-duramen-nodes", kind="no_majority"' \
-  <<<"$(helm template log $chart -f tests/external/deploy/buckets.yaml | tr -s '\n ' ' ')" ||
+  <<<"$(template -f tests/external/deploy/buckets.yaml | tr -s '\n ' ' ')" ||
   fail "the chart's alert rules are not narrowed to its own nodes"
 renders ACCESS_KEY_FILE -f tests/external/deploy/buckets.yaml || fail "new keys for the store would need a restart"
 ! renders KEY_ID_FILE -f tests/external/deploy/buckets.yaml --set settings.store.access_key_id=a ||
@@ -68,11 +101,11 @@ for text in 'OIDC_ISSUER, value: "https://a"' 'OIDC_NAME_CLAIM, value: "b,c"' 'n
 done
 renders StatefulSet --set oidc=null || fail "a release of an older chart needs the value oidc"
 for wrong in oidc.issuer=https://a oidc.caConfigMap=ca oidc.issuer=http://a,oidc.caConfigMap=ca; do
-  ! helm template log $chart --set "$wrong" >/dev/null 2>&1 || fail "the chart accepts $wrong"
+  ! template --set "$wrong" >/dev/null 2>&1 || fail "the chart accepts $wrong"
 done
 outside=(--set 'external.enabled=true,external.domain=log.example,tls.enabled=true')
 for wrong in external.kafkaPort={443,8400,65536} 'external.kafkaPort=9094,settings.kafka.listeners[0]=a=0.0.0.0:9095'; do
-  ! helm template log $chart "${outside[@]}" --set "$wrong" >/dev/null 2>&1 || fail "the chart accepts $wrong"
+  ! template "${outside[@]}" --set "$wrong" >/dev/null 2>&1 || fail "the chart accepts $wrong"
 done
 # null is what --reuse-values gives a release that has never had the value.
 for port in 9092 null; do
@@ -82,11 +115,11 @@ done
 ! renders 9094 --set external.kafkaPort=9094 || fail "a listener for outside is open without external.enabled"
 renders '- log-duramen-2.log.example$' --set tls.enabled=true,tls.issuerRef.name=ca,external.domain=log.example ||
   fail "turning external off takes an advertised name out of a certificate"
-for text in 'POD).log-duramen-nodes.default.svc.cluster.local:9092$' 'outside=0.0.0.0:9094@.(POD).log.example:9094$' \
+for text in 'POD).default.svc.cluster.local:9092$' 'outside=0.0.0.0:9094@.(POD).log.example:9094$' \
   'containerPort: 9094}'; do
   renders "$text" "${outside[@]}" --set external.kafkaPort=9094 || fail "with two listeners, the chart lacks $text"
 done
-ports=$(helm template log $chart "${outside[@]}" --set external.kafkaPort=9094 -s templates/services.yaml |
+ports=$(template "${outside[@]}" --set external.kafkaPort=9094 -s templates/services.yaml |
   sed -n 's/.*name: kafka, port: \(.*\)}/\1/p' | xargs)
 [ "$ports" = "9092 9092 9092 9092 9092 9094 9094 9094" ] ||
   fail "five services inside and three outside have Kafka's ports $ports"
@@ -96,7 +129,7 @@ promtool check rules --lint-fatal deploy/prometheus/rules.yaml >/dev/null
 promtool test rules tests/external/deploy/rules-test.yaml
 # Helm reads only files in the chart, and reports a symbolic link at every command.
 cmp deploy/prometheus/rules.yaml $chart/rules.yaml || fail "copy deploy/prometheus/rules.yaml into $chart"
-helm template log $chart --set serviceMonitor.enabled=true -s templates/servicemonitor.yaml |
+template --set serviceMonitor.enabled=true -s templates/servicemonitor.yaml |
   sed -n '/^  groups:/,/^---/s/^  //p' >"$work/rules.yaml"
 promtool check rules "$work/rules.yaml" >"$work/checked"
 grep -q "$(grep -cE -- '- (alert|record):' deploy/prometheus/rules.yaml) rules found" "$work/checked" ||

@@ -50,10 +50,11 @@
 # For the readiness probe.
 - {name: DURAMEN_HEALTH_CAUGHT_UP, value: "true"}
 {{- end }}
-{{- if .Values.access.policy }}
-# Until the policy is loaded, only the job that loads it may do anything.
+{{- if include "duramen.hasAccessControl" . }}
+{{- $admins := dig "access" "admins" list (.Values.settings | default dict) | toStrings }}
+# Until there are ACLs, only the super users may do anything. The job that writes the first ACLs is one.
 - {name: DURAMEN_ACCESS_ENABLED, value: "true"}
-- {name: DURAMEN_ACCESS_ADMINS, value: admin}
+- {name: DURAMEN_ACCESS_ADMINS, value: {{ prepend $admins "admin" | uniq | join "," | quote }}}
 {{- end }}
 {{- if $oidc.issuer }}
 {{- if not $oidc.caConfigMap }}{{ fail "oidc.issuer needs oidc.caConfigMap: the image has no CAs" }}{{ end }}

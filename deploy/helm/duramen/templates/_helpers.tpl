@@ -123,16 +123,31 @@ volumeMounts:
   - {name: own-tls, mountPath: /tls}
 {{- end }}
 
-{{/* The lines of access.policy, and those that the chart's own clients need. */}}
-{{- define "duramen.policy" -}}
+{{- define "duramen.hasAccessControl" -}}
+{{- if or .Values.access.policy .Values.access.enabled }}true{{ end -}}
+{{- end }}
+
+{{/* Whether the client `backup` exists. It may read every topic, so by default it exists only for scheduled backups. */}}
+{{- define "duramen.hasBackupClient" -}}
+{{- $backup := .Values.backup | default dict -}}
+{{- $isChosen := kindIs "bool" $backup.ownCertificate -}}
+{{- if and .Values.tls.enabled (ternary $backup.ownCertificate $backup.schedule $isChosen) }}true{{ end -}}
+{{- end }}
+
+{{/* The ACLs that the chart's own clients need. */}}
+{{- define "duramen.ownPolicy" -}}
 p, admin, *, *
 {{- if .Values.serviceMonitor.enabled }}
 p, metrics, *, observe
 {{- end }}
-{{- if (.Values.backup).ownCertificate }}
+{{- if include "duramen.hasBackupClient" . }}
 p, backup, _backups, admin
 p, backup, *, consume
 p, backup, *, observe
 {{- end }}
+{{- end }}
+
+{{- define "duramen.policy" -}}
+{{ include "duramen.ownPolicy" . }}
 {{ join "\n" .Values.access.policy }}
 {{- end }}

@@ -1,7 +1,7 @@
 {{/*
 A hook that runs commands of duramen as the client `admin`. The image has no shell, so each command is a container,
 and all but the last are init containers. Takes a dict with root, name, hook and commands. With a `weight`, the
-job runs after those without. A `configMap` is mounted as /policy.
+job runs after those without. A `configMap` is mounted as /policy. `retries` is 3 by default.
 A `checksum` makes `kubectl apply` fail when it changes, instead of silently keeping the finished job.
 
 Argo CD renders every sync as an installation, and runs pre-upgrade hooks even before the first. The release's ConfigMap
@@ -20,7 +20,7 @@ metadata:
     helm.sh/hook-weight: {{ .weight | default 0 | quote }}
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
-  backoffLimit: 3
+  backoffLimit: {{ .retries | default 3 }}
   template:
     {{- with .checksum }}
     metadata:
@@ -35,7 +35,7 @@ spec:
       {{- else if not $i }}
       initContainers:
       {{- end }}
-        - name: {{ slice $command 0 2 | join "-" }}
+        - name: {{ slice $command 0 2 | join "-" }}{{ if eq (index $command 1) "add" }}-{{ $i }}{{ end }}
           {{- include "duramen.container" $.root | nindent 10 }}
           args: {{ toJson $command }}
           resources:

@@ -32,7 +32,7 @@ spec:
 {{- end }}
 {{- $clients := list "admin" }}
 {{- if .Values.serviceMonitor.enabled }}{{ $clients = append $clients "metrics" }}{{ end }}
-{{- if (.Values.backup).ownCertificate }}{{ $clients = append $clients "backup" }}{{ end }}
+{{- if include "duramen.hasBackupClient" . }}{{ $clients = append $clients "backup" }}{{ end }}
 {{- range $clients }}
 ---
 apiVersion: cert-manager.io/v1

@@ -7,9 +7,6 @@ metadata:
 data:
   node.yaml: {{ toYaml .Values.settings | quote }}
   {{- if .Values.access.policy }}
-  {{- if not .Values.tls.enabled }}
-  {{- fail "access.policy needs tls.enabled: clients prove their names by certificates" }}
-  {{- end }}
   policy.csv: |
     {{- include "duramen.policy" . | nindent 4 }}
   {{- end }}

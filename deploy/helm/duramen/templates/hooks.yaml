@@ -49,8 +49,21 @@ data:
 ---
 {{ include "duramen.job" (dict "root" . "name" "policy" "hook" "pre-upgrade" "weight" 2 "commands" $load "configMap" $configMap) }}
 {{- end }}
-{{- $commands := list $healthy (list "acl" "load" "/config/policy.csv") (list "acl" "on") }}
+{{- end }}
+
+{{- if include "duramen.hasAccessControl" . }}
+{{- $commands := list $healthy }}
+{{- if .Values.access.policy }}
+{{- $commands = append $commands (list "acl" "load" "/config/policy.csv") }}
+{{- else }}
+{{- range include "duramen.ownPolicy" . | splitList "\n" }}
+{{- $commands = append $commands (concat (list "acl" "add") (splitList ", " . | rest)) }}
+{{- end }}
+{{- end }}
+{{- $commands = append $commands (list "acl" "on") }}
 {{- $hook := "post-install,post-upgrade,post-rollback" }}
+{{- $checksum := include "duramen.policy" . | sha256sum }}
+{{- /* Every node must confirm each change. Without `helm --wait`, the job meets pods that are restarting. */}}
 ---
-{{ include "duramen.job" (dict "root" . "name" "access" "hook" $hook "commands" $commands "checksum" (sha256sum $policy)) }}
+{{ include "duramen.job" (dict "root" . "name" "access" "hook" $hook "commands" $commands "checksum" $checksum "retries" 8) }}
 {{- end }}

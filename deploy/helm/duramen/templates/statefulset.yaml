@@ -40,17 +40,10 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {{- include "duramen.selector" . | nindent 14 }}
-      {{- if $ownKeyOnly }}
+      {{- if or $ownKeyOnly .Values.tls.issuerRef }}
       initContainers:
-        - name: copy-tls
-          args: [tls, copy, /secrets/$(POD), /tls/$(POD)]
-          {{- include "duramen.tlsCopier" . | nindent 10 }}
-        - name: renew-tls
-          args: [tls, copy, /secrets/$(POD), /tls/$(POD), --follow]
-          restartPolicy: Always
-          {{- include "duramen.tlsCopier" . | nindent 10 }}
-      {{- else if .Values.tls.issuerRef }}
-      initContainers:
+      {{- end }}
+      {{- if .Values.tls.issuerRef }}
         # Fails until cert-manager has issued the certificate. If the node failed instead, `helm --wait` would give up.
         - name: wait-for-certificate
           {{- include "duramen.container" . | nindent 10 }}
@@ -58,6 +51,15 @@ spec:
           {{- include "duramen.tlsCommand" . | nindent 10 }}
           volumeMounts:
             - {name: tls, mountPath: /tls, readOnly: true}
+      {{- end }}
+      {{- if $ownKeyOnly }}
+        - name: copy-tls
+          args: [tls, copy, /secrets/$(POD), /tls/$(POD)]
+          {{- include "duramen.tlsCopier" . | nindent 10 }}
+        - name: renew-tls
+          args: [tls, copy, /secrets/$(POD), /tls/$(POD), --follow]
+          restartPolicy: Always
+          {{- include "duramen.tlsCopier" . | nindent 10 }}
       {{- end }}
       containers:
         - name: duramen
