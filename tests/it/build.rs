@@ -13,7 +13,7 @@ fn levels(profile: &str) -> BTreeMap<&'static str, &'static str> {
     let lines = rest.lines().take_while(|line| !line.starts_with('['));
     let settings = lines.map(|line| line.split('#').next().unwrap().trim());
     settings
-        .filter(|setting| !setting.is_empty())
+        .filter(|setting| !setting.is_empty() && !setting.contains(".codegen-units = "))
         .map(|setting| setting.split_once(".opt-level = ").expect("NAME.opt-level = LEVEL"))
         .collect()
 }
