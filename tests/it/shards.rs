@@ -168,7 +168,8 @@ fn pipelined_batches_from_every_shard_reach_every_shard_in_order() {
     const BATCHES: i32 = 100;
     let node = start(|_| ());
     create_orders(&node);
-    let send = async |(producer, mut client): (i64, KafkaClient)| {
+    // An async closure here can crash the incremental compiler of Rust 1.95.
+    let send = |(producer, mut client): (i64, KafkaClient)| async move {
         for sequence in 0..BATCHES {
             client.send(VERSION, sequence, &produce(&[0, 1, 2], &batch(producer, sequence))).await;
         }
