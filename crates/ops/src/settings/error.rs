@@ -34,7 +34,7 @@ pub enum SettingProblem {
         /// The most similar known key.
         nearest: Option<&'static str>,
     },
-    /// A `DURAMEN_*` environment variable matches no setting. This is an error only if
+    /// A `DURAMEN_*` environment variable matches no setting. This is an error if it resembles one, or if
     /// `DURAMEN_REJECT_UNKNOWN_VARIABLES` is set.
     #[error("unknown environment variable {variable}{hint}")]
     UnknownVariable {

@@ -8,7 +8,7 @@ use super::fields::{self, FIELDS, Field};
 use super::file::{self, ConfigFileEntry, ConfigFileValue};
 use super::plugins::{PROGRAMS_KEY, join_entries};
 use super::value::TomlKind;
-use super::{HostPort, Settings, Value, home, proglog, rules};
+use super::{HostPort, Settings, Value, home, proglog, rules, variables};
 use crate::suggest::nearest;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -34,8 +34,8 @@ const CLIENT_VARIABLES: [&str; 9] = [
     "DURAMEN_REGISTRY_AUTH",
     "DURAMEN_HEALTH_CAUGHT_UP",
 ];
-/// The variable that turns unknown `DURAMEN_*` variables from a warning into an error. Test fixtures set it, because
-/// nobody reads the warnings in their logs.
+/// The variable that makes every unknown `DURAMEN_*` variable an error, even if it resembles no setting. Test fixtures
+/// set it, because nobody reads the warnings in their logs.
 const STRICT_VARIABLE: &str = "DURAMEN_REJECT_UNKNOWN_VARIABLES";
 /// The environment variable for `tls.dir`. Client commands also use it to find their own certificates.
 const TLS_DIR_VARIABLE: &str = "DURAMEN_TLS_DIR";
@@ -304,7 +304,7 @@ impl SettingsMerger {
             CLIENT_VARIABLES.contains(&variable) || variable.starts_with("DURAMEN_MESSAGE_");
         let is_no_setting =
             is_client_variable || [CONFIG_VARIABLE, STRICT_VARIABLE].contains(&variable);
-        if !variable.starts_with("DURAMEN_") || is_no_setting {
+        if is_no_setting || !variables::has_prefix(variable) {
             return;
         }
         if variable == SERVERS_VARIABLE && is_for_clients(value) {
@@ -326,12 +326,15 @@ impl SettingsMerger {
                 Origin::Environment { variable: variable.into() },
             );
         }
+        if variables::is_service_link(variable) {
+            return;
+        }
         let known: Vec<String> = FIELDS.iter().map(Field::variable).collect();
-        let names = known.iter().map(String::as_str).chain([CONFIG_VARIABLE]);
-        let names = names.chain(CLIENT_VARIABLES);
-        let hint = nearest(variable, names, SIMILARITY_MIN)
-            .map_or_else(String::new, |name| format!("; did you mean {name}?"));
-        if self.is_strict {
+        let settings = || known.iter().map(String::as_str).chain([CONFIG_VARIABLE]);
+        let nearest = nearest(variable, settings().chain(CLIENT_VARIABLES), SIMILARITY_MIN);
+        let hint = nearest.map_or_else(String::new, |name| format!("; did you mean {name}?"));
+        let is_for_clients = nearest.is_some_and(|name| CLIENT_VARIABLES.contains(&name));
+        if self.is_strict || variables::resembles(variable, settings(), is_for_clients) {
             return self
                 .problems
                 .push(SettingProblem::UnknownVariable { variable: variable.into(), hint });

@@ -23,6 +23,7 @@ mod sample;
 mod store;
 mod tls;
 mod value;
+mod variables;
 
 #[cfg(test)]
 mod tests;

@@ -65,14 +65,46 @@ fn an_unknown_key_in_the_file_is_an_error_with_its_line_and_the_nearest_key() {
 }
 
 #[test]
-fn an_unknown_variable_is_a_warning_with_the_nearest_name() {
-    let environment = vec![("DURAMEN_RPC_ADR".into(), "x".into())];
-    let loaded =
-        SettingSources { environment, ..SettingSources::default() }.merge_and_validate().unwrap();
+fn an_unknown_variable_is_an_error_if_it_resembles_a_setting() {
+    let with = |variable: &str| SettingSources {
+        environment: vec![(variable.into(), "true".into())],
+        ..SettingSources::default()
+    };
     assert_eq!(
-        loaded.warnings,
-        ["unknown environment variable DURAMEN_RPC_ADR is ignored; did you mean DURAMEN_RPC_ADDR?"]
+        faults(&with("DURAMEN_RPC_ADR")),
+        "unknown environment variable DURAMEN_RPC_ADR; did you mean DURAMEN_RPC_ADDR?"
     );
+    for variable in [
+        "DURAMEN_ACCESS_ENABLE",
+        "DURAMEN_ACESS_ENABLED",
+        "DURAMEN_ACCESS_CONTROL",
+        "DURAMEN_ACL_ENABLED",
+        "DURAMEM_ACCESS_ENABLED",
+        "duramen_access_enabled",
+        "DURAMEN_TLS",
+        "DURAMEN_ENABLE_ACCESS",
+        "DURAMEN_POLICY_FILE",
+        "DURAMEN_TOKEN_KEYS_FILE",
+        "DURAMENACCESS_ENABLED",
+        "DURAMEN_CONFG",
+    ] {
+        assert!(faults(&with(variable)).contains(variable));
+    }
+    let warnings = |variable| with(variable).merge_and_validate().unwrap().warnings.len();
+    for variable in
+        ["DURAMEN_VERSION", "DURAMEN_IMAGE", "DURAMEN_BIN", "DURAMEN_TOKN", "DURAMEN_STORM"]
+    {
+        assert_eq!(warnings(variable), 1, "{variable}");
+    }
+    for variable in [
+        "DURAMEN_PORT",
+        "DURAMEN_0_PORT_8400_TCP_ADDR",
+        "DURAMEN_SERVICE_PORT_KAFKA",
+        "DURAMEN_GOSSIP_SERVICE_HOST",
+        "DURATION_MAX",
+    ] {
+        assert_eq!(warnings(variable), 0, "{variable}");
+    }
 }
 
 #[test]
@@ -80,9 +112,9 @@ fn an_unknown_variable_is_an_error_for_test_fixtures() {
     let strict = ("DURAMEN_REJECT_UNKNOWN_VARIABLES".to_owned(), "true".to_owned());
     let mut sources = SettingSources { environment: vec![strict], ..SettingSources::default() };
     assert!(sources.merge_and_validate().unwrap().warnings.is_empty());
-    sources.environment.push(("DURAMEN_RPC_ADR".into(), "x".into()));
+    sources.environment.push(("DURAMEN_TOKN".into(), "x".into()));
     let text = faults(&sources);
-    assert!(text.contains("DURAMEN_RPC_ADR") && text.contains("mean DURAMEN_RPC_ADDR?"), "{text}");
+    assert!(text.contains("DURAMEN_TOKN") && text.contains("mean DURAMEN_TOKEN?"), "{text}");
 }
 
 #[test]
