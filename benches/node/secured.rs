@@ -208,7 +208,10 @@ async fn change_access(
     let ServerAddressAndCredentials { addr, tls, token } = access.clone();
     let options = ClientOptions { tls, token, ..ClientOptions::default() };
     let mut admin = Client::connect(&addr, options).await?.admin();
-    admin.change_access(pb::ChangeAccessRequest { change: Some(change) }).await.map(drop)
+    admin
+        .change_access(pb::ChangeAccessRequest { change: Some(change), force: true })
+        .await
+        .map(drop)
 }
 
 #[cfg(test)]

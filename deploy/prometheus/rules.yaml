@@ -267,6 +267,13 @@ groups:
           summary: A node has been in maintenance for more than four hours.
           description: Node {{ $labels.name }}.
           runbook: docs/runbooks.md#a-maintenance-was-forgotten
+      - alert: DuramenUnfinishedUpgrade
+        expr: count without (instance, pod) (duramen_alert_culprit{job!="", kind="unfinished_upgrade"})
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster still runs under the rules of its previous version.
+          description: Run duramen cluster finish-upgrade.
+          runbook: docs/runbooks.md#an-upgrade-is-unfinished
       - alert: DuramenSlowQueueShard
         expr: duramen_alert_culprit{job!="", kind="slow_queue_shard"}
         labels: {severity: warning}

@@ -202,6 +202,7 @@ const EXAMPLES: &[(&str, &str)] = &[
   duramen cluster health --exit-when-healthy --nodes 3   and until it has three nodes
   duramen cluster status --addr n1:8400,n2:8400         uses the first available node
   duramen cluster finish-upgrade                        after the last node's upgrade
+  duramen cluster finish-upgrade --dry-run              what its stricter rules would break
   duramen cluster recover --lost n4,n5 --dry-run        the plan after the loss of two disks",
     ),
     (

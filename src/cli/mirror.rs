@@ -52,6 +52,10 @@ pub struct MirrorArgs {
     /// Allow listening on addresses that other machines can reach, without encryption or authentication.
     #[arg(long)]
     insecure_listen: bool,
+    /// Serve every client even if the source has access control on. Otherwise such a mirror admits only the clients of
+    /// its own access.admins or access.policy_file.
+    #[arg(long)]
+    no_access_control: bool,
 }
 
 fn topic(text: &str) -> Result<TopicName, String> {
@@ -74,5 +78,5 @@ pub fn run(args: MirrorArgs) -> Result<(), Failure> {
         ..ServeArgs::default()
     };
     let token = args.token.bearer()?;
-    serve::run_as(served, Some(MirrorPlan { from, topic, token }))
+    serve::run_as(served, Some(MirrorPlan { from, topic, token, is_open: args.no_access_control }))
 }

@@ -6,7 +6,7 @@ use duramen_api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
 };
 use duramen_metadata::cluster::{
-    Catalogue, Command, Node, NodeState, OnBehalf, Outcome, PROTOCOL, Placement, Rejection,
+    Access, Catalogue, Command, Node, NodeState, OnBehalf, Outcome, PROTOCOL, Placement, Rejection,
     RejectionKind, Replica, ReplicaState, Topic, TopicSettings,
 };
 use duramen_model::{NodeId, ReplicaId, TopicId};
@@ -46,8 +46,14 @@ impl ReadOnlyMirrorCatalogue {
         Self { me, read_only: plan.read_only(), catalogue }
     }
 
-    /// Builds a catalogue that contains the mirrored topic with `partitions` partitions, all on this node.
-    pub fn build_catalogue(&self, source: &MirrorOf, partitions: u32) -> Catalogue {
+    /// Builds a catalogue that contains the mirrored topic with `partitions` partitions, all on this node. The
+    /// source's ACLs are not copied, so a protected topic needs a policy of the mirror's own.
+    pub fn build_catalogue(
+        &self,
+        source: &MirrorOf,
+        partitions: u32,
+        is_protected: bool,
+    ) -> Catalogue {
         let replica = |partition: u32| Replica {
             id: ReplicaId::new(MIRROR_NODE_ID, partition + 1),
             state: ReplicaState::Member,
@@ -65,6 +71,11 @@ impl ReadOnlyMirrorCatalogue {
             cluster_id: source.cluster_id.clone(),
             nodes: BTreeMap::from([(MIRROR_NODE_ID, self.me.clone())]),
             topics: BTreeMap::from([(source.topic.clone(), topic)]),
+            access: Access {
+                generation: is_protected.into(),
+                needs_policy: is_protected,
+                ..Access::default()
+            },
             last_topic: source.topic_id,
             last_incarnation: partitions,
             ..Catalogue::default()

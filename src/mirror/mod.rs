@@ -26,6 +26,8 @@ use duramen_guards::tls::ExpectedServer;
 use duramen_guards::{
     Breaker, BreakerOptions, Classify, ErrorClass, Guarded, GuardedError, RetryPolicy,
 };
+use duramen_metadata::access::Gate;
+use duramen_metadata::cluster::Catalogue;
 use duramen_model::{Clock, NodeId, Offset, RaftIndex, Term, TopicName, with_causes};
 use duramen_observe::metrics::{Snapshot, catalogue as of};
 use duramen_ops::data_dir::{DataDir, DataDirError, MirrorOf};
@@ -59,6 +61,8 @@ pub struct MirrorPlan {
     pub topic: TopicName,
     /// The access token that authenticates requests to the source cluster.
     pub token: Bearer,
+    /// Whether to serve every client even if the source has access control on.
+    pub is_open: bool,
 }
 
 impl MirrorPlan {
@@ -194,6 +198,7 @@ pub(crate) struct TopicMirrorTask {
     pub control: Arc<ReadOnlyMirrorCatalogue>,
     pub progress: Arc<MirrorProgressTracker>,
     pub logger: Logger,
+    gate: Gate,
     /// Whether the task's last run stopped because the source did not list the topic.
     misses_topic: AtomicBool,
 }
@@ -205,6 +210,7 @@ impl TopicMirrorTask {
         data_dir: Arc<DataDir>,
         partitions: Partitions,
         control: Arc<ReadOnlyMirrorCatalogue>,
+        gate: Gate,
     ) -> Self {
         let copies = Arc::new(MirrorProgressTracker {
             topic: plan.topic.clone(),
@@ -221,6 +227,7 @@ impl TopicMirrorTask {
             control,
             progress: copies,
             logger,
+            gate,
             misses_topic,
         }
     }
@@ -248,6 +255,13 @@ impl TopicMirrorTask {
             .child(spec, ActorThread::Control, move |_, env| TaskActor::new(env, serve.clone()));
     }
 
+    fn catalogue_of(&self, source: &MirrorOf, partitions: u32) -> Catalogue {
+        // A source that does not say is certainly open only if it serves this mirror without credentials.
+        let has_credentials = self.context.tls.is_some() || self.plan.token != Bearer::default();
+        let is_protected = !self.plan.is_open && source.access_control.unwrap_or(has_credentials);
+        self.control.build_catalogue(source, partitions, is_protected)
+    }
+
     /// Copies all partitions until an error requires an operator's action, and returns the reason.
     async fn run(self: Arc<Self>) -> String {
         self.misses_topic.store(false, Ordering::Release);
@@ -258,7 +272,7 @@ impl TopicMirrorTask {
         if let Some(known) = &known {
             // Serve the records that were already copied, even before the source responds.
             let here = self.partitions.registry().of_topic(self.plan.topic.as_str()).len() as u32;
-            self.control.publish(self.control.build_catalogue(known, here));
+            self.control.publish(self.catalogue_of(known, here));
         }
         let mut source = MirrorSourcePoller {
             call_policy: self.source_call_policy(),
@@ -450,8 +464,12 @@ impl TopicMirrorTask {
                 found.partitions.len()
             )));
         }
-        let of =
-            MirrorOf { cluster_id: response.cluster_id, topic: topic.clone(), topic_id: found.id };
+        let of = MirrorOf {
+            cluster_id: response.cluster_id,
+            topic: topic.clone(),
+            topic_id: found.id,
+            access_control: response.access_control,
+        };
         Ok(Some(SourceTopicDescription { client: client.clone(), identity: of, partitions }))
     }
 
@@ -463,13 +481,14 @@ impl TopicMirrorTask {
         copying: u32,
     ) -> Result<(), MirrorError> {
         let partitions = found.partitions.len() as u32;
-        let catalogue = self.control.build_catalogue(&found.identity, partitions);
-        if known.is_none() {
+        let catalogue = self.catalogue_of(&found.identity, partitions);
+        if known.as_ref() != Some(&found.identity) {
             let data_dir = Arc::clone(&self.data_dir);
             let of = found.identity.clone();
             let written = blocking(move || data_dir.set_mirror(&of)).await;
             written.map_err(MirrorError::transient)?;
-            *known = Some(found.identity.clone());
+        }
+        if known.replace(found.identity.clone()).is_none() {
             info!(self.logger, "a mirror begins"; "from" => self.plan.source(),
                 "cluster" => &found.identity.cluster_id, "partitions" => partitions);
         }
@@ -490,7 +509,10 @@ impl TopicMirrorTask {
             let begun = blocking(move || begin_at(&context, &plan, start)).await;
             begun.map_err(MirrorError::Transient)?;
         }
+        let generation = catalogue.access.generation;
         self.control.publish(catalogue);
+        // No record may arrive before the node denies clients.
+        self.gate.until(generation).await;
         Ok(())
     }
 }
@@ -577,7 +599,12 @@ mod tests {
     #[test]
     fn the_error_for_an_unlisted_topic_says_how_to_grant_access_and_resume() {
         let topic = TopicName::new("orders").unwrap();
-        let plan = MirrorPlan { from: vec!["n1:8400".into()], topic, token: Bearer::default() };
+        let plan = MirrorPlan {
+            from: vec!["n1:8400".into()],
+            topic,
+            token: Bearer::default(),
+            is_open: false,
+        };
         let message = plan.topic_not_visible();
         assert!(message.contains("acl add USER orders describe,consume"), "{message}");
         assert!(message.contains("resumes by itself"), "{message}");

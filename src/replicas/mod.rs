@@ -45,7 +45,7 @@ use duramen_metadata::cluster::{Catalogue, Hosted, Placement};
 use duramen_metadata::coverage_point;
 use duramen_model::{Disposition, FIRST_TOPIC, Feature, GroupId, NodeId, ReplicaId, TopicName};
 use duramen_ops::data_dir::{
-    DataDir, DataDirError, FORMAT_VERSION, JOURNAL_FORMAT_VERSION, ReplicaRecord, ReplicasChange,
+    DataDir, DataDirError, JOURNAL_FORMAT_VERSION, ReplicaRecord, ReplicasChange, format_of,
 };
 use duramen_supervision::{
     Exhausted, Order, Strategy, Supervisor, SupervisorSpec, TreeError, TreeHandle,
@@ -299,7 +299,9 @@ impl Partitions {
         // and no setting that older releases would ignore has been recorded yet.
         // Only the journal's format must precede the settings. Retention must not wait for a newer one on a full disk.
         let raised = if catalogue.supports(Feature::RevocableDrops) {
-            raise_format(&self.0.data_dir, FORMAT_VERSION).await.map_err(ReconcileError::from)
+            raise_format(&self.0.data_dir, format_of(catalogue.protocol))
+                .await
+                .map_err(ReconcileError::from)
         } else {
             Ok(())
         };

@@ -1,7 +1,9 @@
 //! The node's certificates. They are read at startup, checked every second, and reloaded when they change or on
 //! request.
 
+use super::revocations;
 use crate::tree::{NodeError, task};
+use duramen_api::control::ControlApi;
 use duramen_guards::tls::{
     Described, Faults, Generation, NodeFiles, PeerIdentity, Reloaded, Tls, TlsFiles, describe,
 };
@@ -30,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Even unchanged files are retried, because a certificate that was not valid yet may have become valid.
 const RETRY_EVERY_TICKS: u64 = 10;
 /// The file in the data directory with a copy of the revocation lists in force.
-const SAVED_CRL: &str = "REVOKED";
+pub(crate) const SAVED_CRL: &str = "REVOKED";
 
 #[derive(Debug)]
 pub(crate) struct NodeCertificates {
@@ -43,6 +45,8 @@ pub(crate) struct NodeCertificates {
     pub failures: Counter,
     /// The reason why the certificate files on disk could not be applied, or `None` if there is no problem.
     problem: Mutex<Option<String>>,
+    /// The reason why a revocation list cannot be shared with the other nodes.
+    pub(super) sharing_problem: Mutex<Option<String>>,
     /// The node's UUID and a watch of the catalogue, which has the name and host by which other members know this node.
     membership: OnceLock<(String, watch::Receiver<Arc<Catalogue>>)>,
     logger: Logger,
@@ -51,7 +55,7 @@ pub(crate) struct NodeCertificates {
 impl NodeCertificates {
     /// Returns the reason why the node has not applied the latest change to its certificate files, or `None` if it has.
     pub fn problem(&self) -> Option<String> {
-        self.problem.lock().clone()
+        self.problem.lock().clone().or_else(|| self.sharing_problem.lock().clone())
     }
 
     /// Returns the certificate that this node presents to clients.
@@ -178,6 +182,7 @@ impl NodeCertificates {
             clock: Arc::clone(clock),
             failures: Counter::default(),
             problem: Mutex::default(),
+            sharing_problem: Mutex::default(),
             membership: OnceLock::new(),
             logger,
         }))
@@ -277,18 +282,19 @@ impl NodeCertificates {
         (members().count() > 1).then_some(identity)
     }
 
-    /// Spawns the task that reloads changed certificate files, as a child of `root`.
-    pub fn spawn(
-        self: Arc<Self>,
-        root: &Supervisor,
-        node_id: &str,
-        catalogue: watch::Receiver<Arc<Catalogue>>,
-    ) {
-        self.membership.get_or_init(|| (node_id.to_owned(), catalogue));
-        task::spawn(&root.vital(), "certificates", move || Arc::clone(&self).watch());
+    /// Spawns the task that reloads changed certificate files and shares revocation lists, as a child of `root`.
+    pub fn spawn(self: Arc<Self>, root: &Supervisor, node_id: &str, control: Arc<dyn ControlApi>) {
+        self.membership.get_or_init(|| (node_id.to_owned(), control.watch()));
+        task::spawn(&root.vital(), "certificates", move || {
+            let certificates = Arc::clone(&self);
+            let control = Arc::clone(&control);
+            async move {
+                tokio::join!(certificates.watch(), revocations::exchange(&certificates, &*control));
+            }
+        });
     }
 
-    async fn watch(self: Arc<Self>) {
+    async fn watch(&self) {
         let mut every = tokio::time::interval(POLL_INTERVAL);
         every.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut saver = CrlSaver::default();
@@ -296,11 +302,11 @@ impl NodeCertificates {
             every.tick().await;
             self.reload(false);
             let is_retry = tick.is_multiple_of(RETRY_EVERY_TICKS);
-            if is_retry && self.problem().is_some() {
+            if is_retry && self.problem.lock().is_some() {
                 // The failure was already logged when the files changed.
                 let _ = self.apply(true);
             }
-            saver.advance(&self, is_retry).await;
+            saver.advance(self, is_retry).await;
         }
     }
 }
@@ -339,7 +345,7 @@ impl CrlSaver {
 }
 
 #[allow(clippy::disallowed_methods, reason = "the edge where revocation lists are saved")]
-fn save_crl(directory: &Path, pem: &str) -> io::Result<()> {
+pub(crate) fn save_crl(directory: &Path, pem: &str) -> io::Result<()> {
     let file = directory.join(SAVED_CRL);
     if std::fs::read(&file).unwrap_or_default() == pem.as_bytes() {
         Ok(())

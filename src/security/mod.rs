@@ -17,6 +17,8 @@ pub(crate) mod audit;
 pub(crate) mod certificates;
 pub(crate) mod freshness;
 mod provider_keys;
+mod revocations;
+pub(crate) mod start;
 
 use crate::tree::task;
 use duramen_api::control::ControlApi;
@@ -27,11 +29,11 @@ use duramen_frontends::net::authenticator::{
 use duramen_frontends::net::quota::ClientQuotaEnforcer;
 use duramen_guards::tls::FileStamp;
 use duramen_metadata::access::{
-    AuditSink, Evaluator, Gate, Policies, Policy, PolicyState, RequiredTokenClaims, STALE_POLICY,
-    TokenKeys,
+    AuditSink, Evaluator, Gate, Policies, PolicyState, ReleasedRules, RequiredTokenClaims,
+    STALE_POLICY, TokenKeys,
 };
 use duramen_metadata::cluster::Catalogue;
-use duramen_model::Clock;
+use duramen_model::{Clock, Feature};
 use duramen_ops::audit::AuditLog;
 use duramen_ops::data_dir::{DataDir, sync_directory};
 use duramen_ops::settings::{AccessSettings, ClientCertificates, Settings};
@@ -40,7 +42,6 @@ use freshness::{CatalogueFreshnessMonitor, LastConfirmation};
 use futures_util::future::{Fuse, FusedFuture, FutureExt};
 use provider_keys::ProviderKeyFetcher;
 use slog::{Logger, error, info, warn};
-use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
@@ -56,6 +57,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const MARKER_WAIT_MAX: Duration = Duration::from_millis(500);
 /// The name of the marker file that exists in the data directory while access control is on.
 pub(crate) const ACCESS_MARKER_FILE: &str = "ACCESS";
+/// The name of the marker file that exists while the node has policy files. It tells `duramen recover` about them.
+pub(crate) const FILES_MARKER_FILE: &str = "POLICY_FILES";
 
 /// Holds a node's authenticator, and keeps the access policies and token keys that the node enforces up to date.
 #[derive(Debug, Clone)]
@@ -75,6 +78,8 @@ pub(crate) struct AccessControlManager {
     /// The time from which a restarted member that is still not current authorizes `/metrics` with its saved policy.
     /// The delay lets it replay the controller's log first, because a part of that log may have much older ACLs.
     saved_policy_from: Option<Instant>,
+    /// The rules that hold while the cluster's upgrade from 0.5.0 is unfinished. A mirror has no upgrade to finish.
+    released_rules: Option<Arc<ReleasedRules>>,
     logger: Logger,
 }
 
@@ -102,6 +107,7 @@ impl AccessControlManager {
     pub fn new(
         settings: &Settings,
         data_dir: &DataDir,
+        is_mirror: bool,
         clock: &Arc<dyn Clock>,
         audit: &AuditLog,
         logger: Logger,
@@ -109,7 +115,11 @@ impl AccessControlManager {
         let directory = data_dir.path().to_owned();
         let is_new = settings.gossip.joins() && data_dir.cluster().is_none();
         let enabled = is_enabled(settings);
-        let starts_unknown = enabled || is_new || directory.join(ACCESS_MARKER_FILE).exists();
+        let is_protected = start::is_protected(settings);
+        // A mirror's catalogue says whether its copies are protected, and it has one as soon as it has copies.
+        let has_copies = is_mirror && !matches!(data_dir.mirror(), Ok(None));
+        let starts_unknown =
+            enabled || is_new || has_copies || directory.join(ACCESS_MARKER_FILE).exists();
         let clients_wait = !starts_unknown && data_dir.cluster().is_some();
         let clients_wait_until = clients_wait.then(|| Instant::now() + START_HOLD_MAX);
         let gate = Gate::with_clock(Arc::clone(clock));
@@ -118,7 +128,6 @@ impl AccessControlManager {
         let provider = key_fetcher.as_ref().map(|fetcher| Arc::clone(&fetcher.keys));
         let tokens = Arc::new(TrustedTokenKeys { provider, ..TrustedTokenKeys::default() });
         let proof = peer_proof(settings);
-        warn_of_unauthenticated_peers(settings, &logger);
         let audit = Some(Arc::new(audit.clone()) as Arc<dyn AuditSink>);
         let has_tls = settings.tls.is_on();
         let authenticator = Authenticator::new(
@@ -134,6 +143,7 @@ impl AccessControlManager {
             authenticator.release_clients();
         }
         authenticator.set_users(None);
+        authenticator.require_node_proof(is_protected);
         let settings = AccessSettings { enabled, ..settings.access.clone() };
         let clock = Arc::clone(clock);
         let access = Self {
@@ -147,11 +157,12 @@ impl AccessControlManager {
             starts_unknown,
             clients_wait_until,
             saved_policy_from: data_dir.cluster().map(|_| Instant::now() + START_HOLD_MAX),
+            released_rules: (!is_mirror).then(Arc::default),
             logger,
         };
         let _read_again_soon = access.read_tokens();
         let state = access.policy_status(false, false, false);
-        access.gate.set(access.policies(state, &Policy::default(), 0));
+        access.gate.set(access.policies(state, &Catalogue::default()));
         access
     }
 
@@ -191,7 +202,8 @@ impl AccessControlManager {
 
     /// Returns whether access control is enabled by the node's settings or by this catalogue.
     fn is_on(&self, catalogue: &Catalogue) -> bool {
-        self.settings.enabled || catalogue.access.is_on
+        let lacks_policy = catalogue.access.needs_policy && self.settings.policy_file.is_none();
+        self.settings.enabled || catalogue.access.is_on || lacks_policy
     }
 
     fn policy_status(
@@ -249,7 +261,6 @@ impl AccessControlManager {
         let mut catalogues = control.watch();
         let mut known = None;
         let mut known_users = None;
-        let mut reserved = BTreeSet::new();
         let mut saved_is_on = None;
         let mut marker_update = pin!(Fuse::terminated());
         loop {
@@ -260,7 +271,7 @@ impl AccessControlManager {
             let catalogue = catalogues.borrow().clone();
             let is_on = self.is_on(&catalogue);
             let doubtful = *doubts.borrow_and_update();
-            let generation = catalogue.access.generation;
+            let version = (catalogue.access.generation, catalogue.supports(Feature::StrictAccess));
             let state = self.policy_status(has_loaded, is_on, doubtful);
             // Apply the quotas even if they may be stale, which is better than having none. Apply them before the
             // users, because a request that changes a quota completes once the users' new generation is in effect.
@@ -273,7 +284,7 @@ impl AccessControlManager {
             self.authenticator.set_users(users);
             let stamps = self.stamps();
             // Reload the policy only if its inputs have changed. Other changes of the catalogue do not affect it.
-            if known != Some((state, generation, stamps)) {
+            if known != Some((state, version, stamps)) {
                 let step = task::TracedTaskStep::named("LoadPolicy");
                 // Read the keys in the first iteration too, because the files may have changed since startup.
                 if known.is_none_or(|(_, _, before)| before != stamps) {
@@ -290,6 +301,10 @@ impl AccessControlManager {
                     let saved = tokio::time::timeout(MARKER_WAIT_MAX, &mut marker_update).await;
                     saved_is_on = saved.ok().flatten();
                 }
+                if has_loaded {
+                    let is_protected = is_on || self.settings.policy_file.is_some();
+                    self.authenticator.require_node_proof(is_protected);
+                }
                 self.apply(state, &catalogue, &*control).await;
                 let is_open_start = known
                     .is_none_or(|(was, ..)| was == AccessPolicyStatus::Awaited)
@@ -298,10 +313,15 @@ impl AccessControlManager {
                     info!(self.logger, "the access policy was loaded"; "cluster" => ?state,
                         "files" => self.settings.policy_file.is_some());
                 }
-                if has_loaded {
-                    reserved = self.warn_of_opened_names(reserved, Arc::clone(&catalogue)).await;
+                if state == AccessPolicyStatus::On
+                    && catalogue.access.needs_policy
+                    && !self.settings.enabled
+                {
+                    warn!(self.logger, "access control is on, because the records come from a \
+                        cluster that may have had it"; "advice" => "admit clients with \
+                        access.model_file and access.policy_file, or with access.admins");
                 }
-                known = Some((state, generation, stamps));
+                known = Some((state, version, stamps));
                 step.end(true);
             } else if has_other_users {
                 // Only the users have changed. Apply the same policy again, because that makes open streams recheck
@@ -346,7 +366,12 @@ impl AccessControlManager {
     /// disk. Returns the saved value, or `None` if the update failed.
     async fn update_marker(&self, is_on: bool) -> Option<bool> {
         let directory = self.directory.clone();
-        let saved = task::blocking(move || set_mark(&directory, is_on)).await;
+        let has_files = self.settings.policy_file.is_some();
+        let saved = task::blocking(move || {
+            set_mark(&directory, ACCESS_MARKER_FILE, is_on)?;
+            set_mark(&directory, FILES_MARKER_FILE, has_files)
+        })
+        .await;
         if let Err(error) = &saved {
             warn!(self.logger, "cannot save for the next start whether access control is on";
                 "file" => %self.directory.join(ACCESS_MARKER_FILE).display(), "error" => %error);
@@ -379,8 +404,7 @@ impl AccessControlManager {
         let manager = self.clone();
         let catalogue = Arc::clone(catalogue);
         let building = task::blocking_if_large(catalogue.access.policy.count(), move || {
-            let access = &catalogue.access;
-            let policies = |state| manager.policies(state, &access.policy, access.generation);
+            let policies = |state| manager.policies(state, &catalogue);
             (is_doubtful.then(|| policies(AccessPolicyStatus::On)), policies(state))
         });
         let (last_known, current) = building.await;
@@ -388,26 +412,7 @@ impl AccessControlManager {
         self.gate.set(current);
     }
 
-    /// Logs that a change has opened a group or transactional id, because Kafka's tools cannot show a warning.
-    /// Takes the earlier policy's reserved patterns, and returns the current ones.
-    async fn warn_of_opened_names(
-        &self,
-        earlier: BTreeSet<String>,
-        current: Arc<Catalogue>,
-    ) -> BTreeSet<String> {
-        let count = earlier.len().max(current.access.policy.count());
-        let compare = move || {
-            let reserved = current.access.policy.reserved_patterns();
-            (Policy::opened_patterns_warning(&earlier, &reserved), reserved)
-        };
-        let (warning, reserved) = task::blocking_if_large(count, compare).await;
-        if let Some(warning) = warning {
-            warn!(self.logger, "removing an ACL has widened access"; "reason" => warning);
-        }
-        reserved
-    }
-
-    fn policies(&self, state: AccessPolicyStatus, policy: &Policy, generation: u64) -> Policies {
+    fn policies(&self, state: AccessPolicyStatus, catalogue: &Catalogue) -> Policies {
         let cluster = match state {
             AccessPolicyStatus::Off => PolicyState::Off,
             AccessPolicyStatus::Unknown
@@ -416,17 +421,21 @@ impl AccessControlManager {
                 PolicyState::Unknown("its catalogue is not up to date yet".into())
             }
             AccessPolicyStatus::Doubtful => PolicyState::Unknown(STALE_POLICY.into()),
-            AccessPolicyStatus::On => {
-                self.state_of(Evaluator::of(policy).map_err(|error| error.to_string()))
-            }
+            AccessPolicyStatus::On => self.state_of(
+                Evaluator::of(&catalogue.access.policy).map_err(|error| error.to_string()),
+            ),
         };
         let files = evaluator_of_files(&self.settings)
             .map_or(PolicyState::Off, |evaluator| self.state_of(evaluator));
         Policies {
             cluster,
-            generation,
+            generation: catalogue.access.generation,
             files,
             admins: self.settings.admins.iter().cloned().collect(),
+            released: self
+                .released_rules
+                .clone()
+                .filter(|_| catalogue.is_founded() && !catalogue.supports(Feature::StrictAccess)),
         }
     }
 
@@ -473,10 +482,10 @@ pub(crate) fn peer_proof(settings: &Settings) -> PeerProof {
     settings.gossip.key.as_ref().map_or_else(PeerProof::default, |key| PeerProof::of(&key.bytes()))
 }
 
-/// Records in a data directory whether access control is on. Blocks on disk I/O.
+/// Creates or removes the marker file `name` in a data directory. Blocks on disk I/O.
 #[allow(clippy::disallowed_methods, reason = "the edge where the mark in the directory is kept")]
-pub(crate) fn set_mark(directory: &Path, is_on: bool) -> io::Result<()> {
-    let mark = directory.join(ACCESS_MARKER_FILE);
+pub(crate) fn set_mark(directory: &Path, name: &str, is_on: bool) -> io::Result<()> {
+    let mark = directory.join(name);
     if is_on == mark.exists() {
         return Ok(());
     }
@@ -499,7 +508,6 @@ pub(crate) fn is_enabled(settings: &Settings) -> bool {
 /// files do not prevent startup, so the result describes which requests they would make the node deny, and why.
 /// Blocks briefly on disk I/O.
 pub(crate) fn dry_run(settings: &Settings, logger: &Logger) -> Vec<String> {
-    warn_of_unauthenticated_peers(settings, logger);
     let evaluator = evaluator_of_files(&settings.access).and_then(Result::err);
     let keys = keys_of_tokens(&settings.access);
     if let Some(Ok(keys)) = &keys {
@@ -516,29 +524,15 @@ pub(crate) fn dry_run(settings: &Settings, logger: &Logger) -> Vec<String> {
         .collect()
 }
 
-fn warn_of_unauthenticated_peers(settings: &Settings, logger: &Logger) {
-    if settings.access.enabled && !peer_proof(settings).is_set() && !settings.tls.is_on() {
-        warn!(logger, "nodes cannot authenticate each other: everyone who reaches the port may do \
-            what nodes may, and requests of clients are not forwarded";
-            "advice" => "make certificates (duramen tls init), or set gossip.key, the same on all nodes");
-    }
-}
-
-/// Logs the token keys that the node ignores. Also warns if the key file lets more people or nodes issue tokens than
-/// necessary.
+/// Logs the token keys that the node ignores. Also warns if other users can read a shared secret.
 fn warn_of_keys(settings: &AccessSettings, keys: &TokenKeys, logger: &Logger) {
     let Some(file) = &settings.token_keys_file else { return };
     let shown = file.display().to_string();
     for reason in keys.left_out() {
         info!(logger, "a token key is not used"; "file" => &shown, "reason" => reason);
     }
-    if keys.come_with_private_halves() {
-        warn!(logger, "anyone who reads this node's token keys can make tokens: they are those \
-            of the issuer, with the private halves"; "file" => &shown,
-            "advice" => "give nodes what `duramen token keys --public FILE` prints");
-    }
     let mode = fs::metadata(file).map_or(0, |found| found.permissions().mode() & 0o777);
-    if mode & 0o077 != 0 && (keys.hold_a_secret() || keys.come_with_private_halves()) {
+    if mode & 0o077 != 0 && keys.hold_a_secret() {
         warn!(logger, "others on this machine can read a key that creates tokens"; "file" => &shown,
             "mode" => format!("{mode:o}"), "advice" => format!("chmod 600 {shown}"));
     }
@@ -558,12 +552,19 @@ fn evaluator_of_files(settings: &AccessSettings) -> Option<Result<Evaluator, Str
 
 /// Reads the keys that verify tokens. Returns `None` if the settings name no file.
 fn keys_of_tokens(settings: &AccessSettings) -> Option<Result<TokenKeys, String>> {
+    Some(read_key_file(settings)?.and_then(|(file, keys)| {
+        start::check_keys_are_public(file, &keys).map_err(|error| error.to_string())?;
+        Ok(keys)
+    }))
+}
+
+fn read_key_file(settings: &AccessSettings) -> Option<Result<(&Path, TokenKeys), String>> {
     let file = settings.token_keys_file.as_deref()?;
     let terms = required_claims(settings, &settings.token_issuer);
     let keys = |text: String| {
         TokenKeys::read(&text, terms).map_err(|error| format!("{}: {error}", file.display()))
     };
-    Some(read(file).and_then(keys))
+    Some(read(file).and_then(keys).map(|keys| (file, keys)))
 }
 
 fn required_claims(settings: &AccessSettings, issuer: &str) -> RequiredTokenClaims {

@@ -1,5 +1,6 @@
 //! The error type for starting a node.
 
+use duramen_frontends::net::authenticator::NODES_NEED_PROOF;
 use duramen_guards::tls::TlsError;
 use duramen_ops::data_dir::DataDirError;
 use duramen_ops::telemetry::TelemetryError;
@@ -36,7 +37,25 @@ pub enum NodeError {
     /// Certificates or keys cannot be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
+    /// The access settings would let clients in that must stay out.
+    #[error(transparent)]
+    Access(#[from] UnsafeAccess),
     /// Metrics and traces cannot be exported.
     #[error(transparent)]
     Telemetry(#[from] TelemetryError),
+}
+
+/// The reason why a node does not start with its access settings.
+#[derive(Debug, thiserror::Error)]
+pub enum UnsafeAccess {
+    /// Any client could pose as a node.
+    #[error("access control is on and this node has peers, so {NODES_NEED_PROOF}")]
+    NodesLackProof,
+    /// Any user who can read the node's key file could issue tokens.
+    #[error(
+        "{file} holds a private key, with which any reader can issue tokens: give nodes the output \
+         of `duramen token keys --public {file}` instead",
+        file = .0.display()
+    )]
+    PrivateTokenKey(PathBuf),
 }

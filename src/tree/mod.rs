@@ -4,7 +4,7 @@
 mod error;
 pub(crate) mod task;
 
-pub use error::NodeError;
+pub use error::{NodeError, UnsafeAccess};
 
 use duramen_ops::settings::Settings;
 use duramen_supervision::{Exhausted, Intensity, Strategy, SupervisorSpec};

@@ -127,7 +127,7 @@ fn admin() -> Vec<Said> {
         ("/duramen.v1.Admin/GetAccess", Vec::new()),
         (
             "/duramen.v1.Admin/ChangeAccess",
-            pb::ChangeAccessRequest { change: Some(add) }.encode_to_vec(),
+            pb::ChangeAccessRequest { change: Some(add), force: true }.encode_to_vec(),
         ),
         ("/duramen.v1.Admin/TestAccess", test.encode_to_vec()),
     ]

@@ -226,7 +226,7 @@ impl Node {
                 for action in ["produce", "consume", "describe"] {
                     let rule = format!("p, {HOSTILE}, {HOSTILE}*, {action}, allow");
                     let change = Some(pb::change_access_request::Change::Add(rule));
-                    let change = pb::ChangeAccessRequest { change };
+                    let change = pb::ChangeAccessRequest { change, force: true };
                     admin.change_access(change).await.expect("a rule can be added");
                 }
             }

@@ -172,7 +172,8 @@ fn a_user_changes_only_what_the_policy_permits_and_the_node_audits_it() {
     for user in ["root", "agent"] {
         succeeds(&node, &format!("user add {user}"), secret.as_bytes());
     }
-    for rule in ["root * *", "agent * describe,consume", "agent log produce"] {
+    for rule in ["root * *", "agent * describe,consume", "agent log produce", "agent group:g Read"]
+    {
         succeeds(&node, &format!("acl add {rule}"), b"");
     }
     succeeds(&node, &format!("acl on --user root --password-file {password}"), b"");

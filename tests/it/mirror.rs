@@ -30,7 +30,7 @@ const GRACE: Duration = Duration::from_secs(2);
 fn try_mirror(directory: &Path, from: &str, topic: &str) -> Result<Node, NodeError> {
     let topic = TopicName::new(topic).unwrap();
     let token = Bearer::default();
-    let plan = MirrorPlan { from: vec![from.into()], topic, token };
+    let plan = MirrorPlan { from: vec![from.into()], topic, token, is_open: false };
     let surroundings = Surroundings { mirror: Some(plan), ..Surroundings::of(silent()) };
     Node::start_with(&settings(directory), surroundings)
 }
@@ -242,6 +242,7 @@ fn a_mirror_copies_batches_above_its_own_limits() {
     settings.log.batch_bytes_max = ByteSize(32 << 10);
     settings.log.segment_bytes_max = ByteSize(64 << 10);
     let plan = MirrorPlan {
+        is_open: false,
         from: vec![source.rpc_addr().to_string()],
         topic: TopicName::new("log").unwrap(),
         token: Bearer::default(),
@@ -462,4 +463,38 @@ fn a_mirror_resumes_once_the_source_lists_its_topic() {
         until_async("it is copied", async || end(&node, "orders", 0) == 1).await;
         node.shutdown(GRACE).await;
     });
+}
+
+#[test]
+fn a_mirror_of_a_protected_source_admits_only_its_own_clients_also_without_the_source() {
+    let issuer = crate::access::Issuer::new();
+    let source = TestNode::builder().settings(issuer.trusted()).start();
+    source.append("a secret").unwrap();
+    issuer.enforce(source.rpc_addr(), "p, copy, log, consume\np, copy, log, describe");
+    let directory = TempDir::new().unwrap();
+    let mut settings = settings(directory.path());
+    issuer.trusted()(&mut settings);
+    let from = vec![source.rpc_addr().to_string()];
+    let token = Bearer::new(&issuer.token("copy")).unwrap();
+    let plan = MirrorPlan { from, topic: TopicName::new("log").unwrap(), token, is_open: false };
+    let admitted = |plan: MirrorPlan| {
+        on_a_system(async {
+            let surroundings = Surroundings { mirror: Some(plan), ..Surroundings::of(silent()) };
+            let node = Node::start_with(&settings, surroundings).unwrap();
+            until_async("the record is copied", async || end(&node, "log", 0) == 1).await;
+            until_async("it has a policy", async || node.cluster().gate.waits_for().is_none())
+                .await;
+            let mut admitted = Vec::new();
+            for subject in ["guest", "root"] {
+                let mut client = issuer.connect(node.rpc_addr(), subject).await.unwrap();
+                admitted.extend(client.describe("log").await.ok().map(|_| subject));
+            }
+            node.shutdown(GRACE).await;
+            admitted
+        })
+    };
+    assert_eq!(admitted(plan.clone()), ["root"]);
+    drop(source);
+    assert_eq!(admitted(plan.clone()), ["root"]);
+    assert_eq!(admitted(MirrorPlan { is_open: true, ..plan }), ["guest", "root"]);
 }

@@ -375,7 +375,9 @@ impl Cluster {
     pub async fn admit_application(&self) {
         let add = async |mut admin: Admin| {
             let change = Some(pb::change_access_request::Change::Add(APPLICATION_RULE.into()));
-            unless_it_exists(admin.change_access(pb::ChangeAccessRequest { change }).await)
+            unless_it_exists(
+                admin.change_access(pb::ChangeAccessRequest { change, force: true }).await,
+            )
         };
         if self.shape.is_secure {
             self.administer("the application's rule is added", add).await;

@@ -92,6 +92,8 @@ calls! {
     repair_replica(RepairReplicaRequest) -> RepairReplicaResponse;
     /// Raises the cluster's protocol version to the newest one that all nodes support.
     finish_upgrade(FinishUpgradeRequest) -> FinishUpgradeResponse;
+    /// Returns what finishing the upgrade would break.
+    check_upgrade(CheckUpgradeRequest) -> UpgradeCheck;
     /// Returns the state of access control.
     get_access(GetAccessRequest) -> AccessState;
     /// Changes access control.

@@ -2,26 +2,16 @@
 
 use crate::support::admin::ClusterCommonArgs;
 use crate::support::hook::UpgradeHookArgs;
-use crate::{Failure, FailureClass, block_on};
+use crate::{Failure, FailureClass};
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1::change_access_request::Change;
 use duramen_client::wire::pb::duramen::v1::{
     AccessState, ChangeAccessRequest, GetAccessRequest, TestAccessRequest, TestAccessResponse,
 };
-use duramen_metadata::access::{Effect, Membership, Policy, ROLE_PREFIX, Rule};
+use duramen_metadata::access::{Effect, Membership, Policy, ROLE_PREFIX, Rule, read_subject};
 use duramen_model::DetailedReason;
-use duramen_model::escape::one_line;
-use duramen_model::released_texts::status::{CANNOT_FORWARD, OPEN_TO_ALL};
-use futures_util::future::join_all;
 use std::fmt::Write;
 use std::path::PathBuf;
-use std::time::Duration;
-use tokio::time::{sleep, timeout};
-
-/// The maximum time that `acl on` waits for a node to enforce the policy.
-const CONFIRM_MAX: Duration = Duration::from_secs(5);
-/// The interval at which `acl on` polls a node that does not enforce the policy yet.
-const CONFIRM_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Arguments of `duramen acl`.
 #[derive(Debug, Args)]
@@ -44,7 +34,7 @@ enum AclCommand {
     Explain(AclTestArgs),
     /// Replace the policy with the contents of a file in Casbin's CSV format.
     Load(AclLoadArgs),
-    /// Enforce the policy: deny every request that no ACL rule allows. Lists nodes that do not confirm the change.
+    /// Enforce the policy: deny every request that no ACL rule allows. Exit code 69 unless all nodes confirm that.
     On(AclOnArgs),
     /// Stop enforcing the policy. The access settings of individual nodes still apply.
     Off(AclCommonArgs),
@@ -58,8 +48,11 @@ struct AclCommonArgs {
 
 #[derive(Debug, Args)]
 struct AclOnArgs {
-    /// Exit with code 69 unless every node confirms that it enforces the policy. The policy stays on either way.
+    /// Succeed even if a node does not confirm. That node may serve every client until it reaches the cluster.
     #[arg(long)]
+    force: bool,
+    /// Fail unless every node confirms, which is the default. The policy stays on either way.
+    #[arg(long, conflicts_with = "force")]
     require_all: bool,
     #[command(flatten)]
     common: ClusterCommonArgs,
@@ -114,14 +107,16 @@ fn bad_input(error: impl Into<String>) -> Failure {
 
 /// Returns the policy lines to add. ACLs that could never apply are rejected here, before a request is sent.
 fn new_policy(line: &AclEntryArgs) -> Result<Policy, Failure> {
-    let policy = policy(line)?;
-    policy.check_applies().map_err(|error| bad_input(error.to_string()))?;
+    let subject = read_subject(&line.subject).map_err(|error| bad_input(error.to_string()))?;
+    let policy = policy(subject, line)?;
+    let checked = policy.rules.iter().try_for_each(Rule::check_applies);
+    checked.map_err(|error| bad_input(error.to_string()))?;
     Ok(policy)
 }
 
 /// Builds the policy lines that the arguments describe.
-fn policy(line: &AclEntryArgs) -> Result<Policy, Failure> {
-    let AclEntryArgs { subject, object, actions, deny, .. } = line;
+fn policy(subject: &str, line: &AclEntryArgs) -> Result<Policy, Failure> {
+    let AclEntryArgs { object, actions, deny, .. } = line;
     let mut policy = Policy::default();
     if object.starts_with(ROLE_PREFIX) && actions.is_empty() {
         if *deny {
@@ -131,7 +126,7 @@ fn policy(line: &AclEntryArgs) -> Result<Policy, Failure> {
                  OBJECT ACTIONS --deny` denies",
             ));
         }
-        policy.members.insert(Membership { subject: subject.clone(), role: object.clone() });
+        policy.members.insert(Membership { subject: subject.into(), role: object.clone() });
     } else if actions.is_empty() {
         return Err(bad_input("a rule is SUBJECT OBJECT ACTIONS, a role is SUBJECT role:NAME"));
     }
@@ -145,96 +140,39 @@ fn policy(line: &AclEntryArgs) -> Result<Policy, Failure> {
 }
 
 fn change(common: &ClusterCommonArgs, change: Change) -> Result<(), Failure> {
-    change_and_print(common, change).map(drop)
+    let state = request_change(common, change, false)?;
+    common.output_format.print(&state, as_text)
 }
 
-/// Makes a change, and warns if it opens a group or transactional id that the ACLs in `earlier` restricted.
-fn change_and_warn(
+fn request_change(
     common: &ClusterCommonArgs,
     change: Change,
-    earlier: &Policy,
-) -> Result<(), Failure> {
-    let policy = change_and_print(common, change)?.policy.parse::<Policy>();
-    if let Some(warning) = policy.ok().and_then(|policy| policy.opened_names_warning(earlier)) {
-        eprintln!("warning: {}", one_line(&warning));
-    }
-    Ok(())
-}
-
-fn change_and_print(common: &ClusterCommonArgs, change: Change) -> Result<AccessState, Failure> {
-    let request = ChangeAccessRequest { change: Some(change) };
+    force: bool,
+) -> Result<AccessState, Failure> {
+    let request = ChangeAccessRequest { change: Some(change), force };
     let result = common.request_blocking(async |admin| admin.change_access(request).await);
-    let state = result.map_err(|failure| match failure.class {
+    result.map_err(|failure| match failure.class {
+        _ if failure.has_reason(DetailedReason::Unconfirmed) => {
+            Failure { class: FailureClass::Unavailable, ..failure }
+                .advice("repeat the command once every node is up and reachable, or with --force")
+        }
         _ if failure.has_reason(DetailedReason::UnknownAcl) => {
             failure.advice("`duramen acl list` shows the current policy")
         }
         // Drop the generic advice, because the error message for a rejected policy already says what to do.
         FailureClass::BadInput | FailureClass::Runtime => Failure { advice: None, ..failure },
         _ => failure,
-    })?;
-    common.output_format.print(&state, as_text)?;
-    Ok(state)
+    })
 }
 
-fn switch_on(args: &AclOnArgs) -> Result<(), Failure> {
-    let state = change_and_print(&args.common, Change::Switch(true))?;
-    if state.here.ends_with(CANNOT_FORWARD) {
-        eprintln!("warning: {CANNOT_FORWARD}");
-    }
-    let notes = block_on(unconfirmed_node_notes(&args.common, state.generation));
-    let notes = notes.unwrap_or_else(|failure| {
-        let error = failure.error;
-        vec![format!("could not check whether the other nodes enforce the policy: {error}")]
-    });
-    notes.iter().for_each(|note| eprintln!("note: {}", one_line(note)));
-    if args.require_all && !notes.is_empty() {
-        let error = "access control is on, but not every node has confirmed that it enforces it";
+fn switch_on(AclOnArgs { force, common, .. }: &AclOnArgs) -> Result<(), Failure> {
+    let state = request_change(common, Change::Switch(true), *force)?;
+    if !force && state.is_confirmed.is_none() {
+        let error = "access control is on, but this node is too old to confirm that for all nodes";
         return Err(Failure::new(FailureClass::Unavailable, error)
-            .advice("repeat the command once every node is up and reachable"));
+            .advice("repeat the command at an upgraded node, or with --force"));
     }
-    Ok(())
-}
-
-/// Waits up to `CONFIRM_MAX` for every node to confirm that it enforces the policy, and returns a warning for each node
-/// that does not. `generation` is the policy's change counter, which shows whether a node has the latest change.
-async fn unconfirmed_node_notes(
-    common: &ClusterCommonArgs,
-    generation: u64,
-) -> Result<Vec<String>, Failure> {
-    let known =
-        common.request_cluster(async |cluster| cluster.any().await?.metadata(Vec::new()).await);
-    let nodes = known.await?.nodes;
-    // Do not poll a single-node cluster: its node has already responded, and may be unreachable at the address that it
-    // advertises.
-    if nodes.len() <= 1 {
-        return Ok(Vec::new());
-    }
-    let confirmations = nodes.iter().map(|node| async move {
-        let reason =
-            match timeout(CONFIRM_MAX, until_enforced(common, &node.rpc_addr, generation)).await {
-                Ok(enforced) => enforced.err()?.error,
-                Err(_) => format!("no confirmation within {} s", CONFIRM_MAX.as_secs()),
-            };
-        Some(format!(
-            "{} was not reached, and may allow every client until it reconnects to the cluster; \
-             stop it, or start it with DURAMEN_ACCESS_ENABLED=true ({reason})",
-            duramen_model::NodeId(node.id).named_at(&node.name, &node.rpc_addr)
-        ))
-    });
-    Ok(join_all(confirmations).await.into_iter().flatten().collect())
-}
-
-async fn until_enforced(
-    common: &ClusterCommonArgs,
-    address: &str,
-    generation: u64,
-) -> Result<(), Failure> {
-    let mut admin = common.cluster.connect_to(address).await?.admin();
-    let is_enforced = |it: AccessState| it.generation >= generation && it.here != OPEN_TO_ALL;
-    while !admin.get_access(GetAccessRequest {}).await.is_ok_and(is_enforced) {
-        sleep(CONFIRM_POLL_INTERVAL).await;
-    }
-    Ok(())
+    common.output_format.print(&state, as_text)
 }
 
 /// Runs the subcommand.
@@ -247,8 +185,7 @@ pub fn run(args: AclArgs) -> Result<(), Failure> {
         }
         AclCommand::Add(line) => change(&line.common, Change::Add(new_policy(&line)?.to_string())),
         AclCommand::Remove(line) => {
-            let removed = policy(&line)?;
-            change_and_warn(&line.common, Change::Remove(removed.to_string()), &removed)
+            change(&line.common, Change::Remove(policy(&line.subject, &line)?.to_string()))
         }
         AclCommand::Load(AclLoadArgs { hook, .. }) if hook.is_skipped() => Ok(()),
         AclCommand::Load(AclLoadArgs { file, common, .. }) => load(&file, &common),
@@ -281,15 +218,11 @@ fn load(file: &std::path::Path, common: &ClusterCommonArgs) -> Result<(), Failur
         .and_then(duramen_model::text_of)
         .map_err(|error| Failure::io(what(), &error).advice(advice))?;
     // Validate the file before sending the request, so that the error has a line number.
-    let read = text.parse().and_then(|policy: Policy| policy.check_applies().map(|()| policy));
-    let policy = read.map_err(|error| {
+    let policy = Policy::read_new(&text).map_err(|error| {
         let what = format!("{}: {error}; nothing was changed", file.display());
         Failure::new(FailureClass::BadInput, what).advice(advice)
     })?;
-    // The earlier policy only serves a warning, so a failure to read it must not prevent the change.
-    let state = common.request_blocking(async |admin| admin.get_access(GetAccessRequest {}).await);
-    let earlier: Policy = state.ok().and_then(|it| it.policy.parse().ok()).unwrap_or_default();
-    change_and_warn(common, Change::Load(policy.to_string()), &earlier)
+    change(common, Change::Load(policy.to_string()))
 }
 
 fn test(case: &AclTestArgs) -> Result<TestAccessResponse, Failure> {
@@ -300,7 +233,7 @@ fn test(case: &AclTestArgs) -> Result<TestAccessResponse, Failure> {
 }
 
 fn as_text(state: &AccessState) -> String {
-    let AccessState { on, generation, policy, here } = state;
+    let AccessState { on, generation, policy, here, .. } = state;
     let force = if *on { "in force" } else { "not in force" };
     // The cluster-wide state does not reflect a node's local access settings and files, so the node reports them
     // separately.
@@ -315,9 +248,7 @@ fn format_access_decision(decision: &TestAccessResponse) -> String {
 
 fn format_access_explanation(decision: &TestAccessResponse) -> String {
     let mut text = format!("by the policy: {}", format_access_decision(decision));
-    if decision.rules.is_empty() && decision.permitted {
-        text.push_str("  no rule matches this name, so it is open to every client\n");
-    } else if decision.rules.is_empty() {
+    if decision.rules.is_empty() {
         text.push_str("  no rule applies, so the request is denied\n");
     }
     for rule in &decision.rules {
@@ -344,7 +275,9 @@ mod tests {
     fn line(words: &[&str]) -> Result<String, String> {
         let words = ["acl"].iter().chain(words);
         let parsed = AclTestCli::try_parse_from(words).map_err(|error| error.to_string())?;
-        policy(&parsed.line).map(|policy| policy.to_string()).map_err(|failure| failure.error)
+        policy(&parsed.line.subject, &parsed.line)
+            .map(|policy| policy.to_string())
+            .map_err(|failure| failure.error)
     }
 
     #[test]
@@ -368,31 +301,28 @@ mod tests {
         let refused = new_policy(&parsed.line).unwrap_err();
         assert_eq!(refused.class, FailureClass::BadInput);
         assert!(refused.error.contains("write '*' in place of orders"), "{refused}");
-        assert_eq!(policy(&parsed.line).unwrap().to_string(), "p, ada, orders, admin, allow\n");
+        assert_eq!(
+            policy(&parsed.line.subject, &parsed.line).unwrap().to_string(),
+            "p, ada, orders, admin, allow\n"
+        );
         let parsed = AclTestCli::try_parse_from(["acl", "ada", "*", "admin"]).unwrap();
         assert!(new_policy(&parsed.line).is_ok());
     }
 
     #[test]
-    fn removing_the_last_grant_of_a_group_gives_a_warning() {
-        let removed: Policy = "p, ada, group:pay, Read, allow".parse().unwrap();
-        for (remaining, is_opened) in [
-            ("", true),
-            ("p, bob, group:pay, Read, deny", true),
-            ("p, bob, transaction:pay, Write, allow", true),
-            ("p, bob, group:pay, Describe, allow", false),
-            ("p, bob, group:pay*, Read, allow", false),
-            ("p, bob, group:*, Read, allow", false),
-        ] {
-            let warning = remaining.parse::<Policy>().unwrap().opened_names_warning(&removed);
-            assert_eq!(warning.is_some(), is_opened, "{remaining}");
-        }
+    fn a_subject_in_kafkas_notation_is_added_under_its_name() {
+        let added = |subject| {
+            let parsed = AclTestCli::try_parse_from(["acl", subject, "orders", "consume"]).unwrap();
+            new_policy(&parsed.line).map(|policy| policy.to_string())
+        };
+        assert_eq!(added("User:bob").unwrap(), "p, bob, orders, consume, allow\n");
+        assert!(added("b*").unwrap_err().error.contains("would match no client"));
     }
 
     #[test]
     fn the_listing_repeats_what_the_node_says_decides() {
         let state = |on, here: &str| {
-            as_text(&AccessState { on, generation: 3, policy: String::new(), here: here.into() })
+            as_text(&AccessState { on, generation: 3, here: here.into(), ..Default::default() })
         };
         assert_eq!(state(false, ""), "# change 3, not in force\n# no rules\n");
         assert_eq!(

@@ -62,6 +62,8 @@ detailed_reasons! {
     UnknownQuota = "UNKNOWN_QUOTA",
     /// The cluster has committed the change, but the node has not applied it and cannot return the result.
     NotApplied = "NOT_APPLIED",
+    /// Access control is on, but a node has not confirmed that it enforces it.
+    Unconfirmed = "UNCONFIRMED",
     /// The group does not exist.
     UnknownGroup = "UNKNOWN_GROUP",
     /// The request needs an empty group, but the group has members.

@@ -86,6 +86,10 @@ pub enum Feature {
     Recoveries,
     /// A leader defers a membership change that would give one zone half of the votes, and the planner expects that.
     JointMoves,
+    /// Access control denies whatever no ACL grants, and tells the identity provider's accounts from local names.
+    StrictAccess,
+    /// The controller stores the nodes' certificate revocation lists.
+    SharedRevocations,
 }
 
 impl Feature {
@@ -121,6 +125,7 @@ impl Feature {
             | Self::PlacementOverrides
             | Self::Recoveries
             | Self::JointMoves => 17,
+            Self::StrictAccess | Self::SharedRevocations => 18,
         }
     }
 

@@ -48,7 +48,7 @@ use std::fmt;
 
 /// The newest cluster protocol version that this release supports. The version covers the catalogue's records and the
 /// messages between replicas.
-pub const PROTOCOL: u32 = 17;
+pub const PROTOCOL: u32 = 18;
 /// The oldest cluster protocol version that this release still supports.
 pub const PROTOCOL_MIN: u32 = 1;
 

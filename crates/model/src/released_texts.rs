@@ -81,10 +81,6 @@ pub mod status {
     pub const THIS_NODE: &str = "this node ";
     /// A node's description of its access control while that is off.
     pub const OPEN_TO_ALL: &str = "everybody may do everything";
-    /// The end of a node's description of its access control if it cannot authenticate to other nodes.
-    pub const CANNOT_FORWARD: &str = "nodes cannot authenticate each other, so they cannot forward \
-        requests, and anyone can pose as a node: set up TLS, or give all nodes the same \
-        --gossip-key-file";
     /// The prefix of the queue's HTTP error for a namespace whose name a topic already has.
     pub const NAME_TAKEN: &str = "there is a topic of this name";
 }
@@ -133,11 +129,6 @@ mod tests {
         assert_eq!(status::NOT_THERE, " is not there: ");
         assert_eq!(status::THIS_NODE, "this node ");
         assert_eq!(status::OPEN_TO_ALL, "everybody may do everything");
-        assert_eq!(
-            status::CANNOT_FORWARD,
-            "nodes cannot authenticate each other, so they cannot forward requests, and anyone can \
-             pose as a node: set up TLS, or give all nodes the same --gossip-key-file"
-        );
         assert_eq!(status::NAME_TAKEN, "there is a topic of this name");
     }
 }

@@ -29,9 +29,6 @@ pub struct MaintenanceOptions {
     /// A node that is silent for this long is removed from the cluster, provided that its Raft groups can continue
     /// without it. If this is `None`, only operators remove nodes.
     pub remove_dead_after: Option<Duration>,
-    /// The time that the cluster waits before it switches to a newer protocol that all members support. During this
-    /// time, each node can still be downgraded. `duramen cluster finish-upgrade` skips the wait.
-    pub finish_upgrade_after: Duration,
 }
 
 impl Default for MaintenanceOptions {
@@ -41,7 +38,6 @@ impl Default for MaintenanceOptions {
             settle: Duration::from_millis(20),
             absent_after: Duration::from_secs(3),
             remove_dead_after: None,
-            finish_upgrade_after: Duration::from_secs(24 * 60 * 60),
         }
     }
 }
@@ -59,10 +55,6 @@ const USAGE_AGE_MAX: Duration = Duration::from_secs(10);
 /// The time for each partition by which planning is put off if only sizes or lag have changed. They change all the time
 /// under load, and a plan's cost grows with the number of partitions.
 const REPLAN_AFTER_PER_PARTITION: Duration = Duration::from_millis(2);
-
-/// A node that has known no controller for this long starts the wait for a protocol upgrade again. It could have missed
-/// that another node was downgraded in the meantime.
-const UPGRADE_OBSERVATION_GAP_MAX: Duration = Duration::from_secs(600);
 
 /// Runs the maintenance loop until the actor stops.
 pub(super) async fn run(
@@ -104,7 +96,6 @@ struct ClusterMaintenanceTask {
     logger: Logger,
     /// The members that are down, each with the monotonic time at which this was first seen.
     down_since: BTreeMap<NodeId, Duration>,
-    upgrade: PendingProtocolUpgrade,
     /// The controller's term in which this node, as its leader, last confirmed that its catalogue is current.
     confirmed_term: Option<Term>,
     last_empty_plan: Option<EmptyPlan>,
@@ -120,7 +111,6 @@ impl ClusterMaintenanceTask {
             control,
             logger,
             down_since: BTreeMap::new(),
-            upgrade: PendingProtocolUpgrade::default(),
             confirmed_term: None,
             last_empty_plan: None,
             balancer: Balancer::default(),
@@ -134,10 +124,6 @@ impl ClusterMaintenanceTask {
         if !catalogue.is_founded() {
             return;
         }
-        // Followers count too, so that an election does not restart the wait.
-        if self.control.leader().is_some() {
-            self.upgrade.observe(catalogue.protocol_to_raise(), now);
-        }
         self.report(&catalogue).await;
         if !self.control.leads() {
             self.down_since.clear();
@@ -149,10 +135,7 @@ impl ClusterMaintenanceTask {
         let Some(catalogue) = self.confirm_catalogue().await else { return };
         let inputs = self.planner_inputs(&catalogue, now, options);
         self.set_members(ControllerTargets::now(&catalogue, &inputs.snapshot));
-        self.upgrade.observe(catalogue.protocol_to_raise(), now);
-        let raised = self.upgrade.due(options.finish_upgrade_after);
-        if raised.is_none()
-            && !self.balancer.is_due(now)
+        if !self.balancer.is_due(now)
             && self
                 .last_empty_plan
                 .as_ref()
@@ -161,12 +144,11 @@ impl ClusterMaintenanceTask {
             return;
         }
         self.update_balancer(&catalogue, &inputs, now).await;
-        let mut steps = self.plan_steps(&catalogue, &inputs, now).await;
+        let steps = self.plan_steps(&catalogue, &inputs, now).await;
         if self.controller_term() != self.confirmed_term {
             // Another node may have led the controller while this one was planning.
             return;
         }
-        steps.extend(raised.map(|protocol| Command::RaiseProtocol { protocol }));
         if steps.is_empty() {
             self.last_empty_plan = Some(EmptyPlan { catalogue, inputs, made_at: now });
             return;
@@ -377,31 +359,6 @@ impl EmptyPlan {
     }
 }
 
-/// Tracks for how long all members have supported a newer protocol. It uses the monotonic clock, because a wrong date
-/// must not take away the chance to downgrade.
-#[derive(Debug, Default)]
-struct PendingProtocolUpgrade {
-    protocol: Option<u32>,
-    first_seen_at: Duration,
-    last_seen_at: Duration,
-}
-
-impl PendingProtocolUpgrade {
-    /// Records the newer protocol version that all members support now, if any.
-    fn observe(&mut self, protocol: Option<u32>, now: Duration) {
-        if protocol != self.protocol || now > self.last_seen_at + UPGRADE_OBSERVATION_GAP_MAX {
-            self.first_seen_at = now;
-        }
-        self.protocol = protocol;
-        self.last_seen_at = now;
-    }
-
-    /// Returns the protocol version to upgrade to, once the upgrade has been possible for at least `after`.
-    fn due(&self, after: Duration) -> Option<u32> {
-        self.protocol.filter(|_| self.last_seen_at.saturating_sub(self.first_seen_at) >= after)
-    }
-}
-
 /// Returns the reports of the Raft groups that this node leads, as far as they would change the catalogue.
 fn changed_group_reports(control: &Control, catalogue: &Catalogue) -> Vec<GroupReport> {
     // A removed replica is deleted as soon as this report is applied, so no crash may bring back the old members.
@@ -591,47 +548,5 @@ mod tests {
             assert_eq!(voters(&joint), None);
             assert_eq!(voters(&grown), Some(ids.clone()));
         }
-    }
-
-    const MINUTE: Duration = Duration::from_secs(60);
-    const DAY_MINUTES: u32 = 24 * 60;
-
-    /// Observes `protocol` once a minute, and returns the upgrade that is then due.
-    fn due_after(
-        wait: &mut PendingProtocolUpgrade,
-        protocol: Option<u32>,
-        minutes: u32,
-    ) -> Option<u32> {
-        for _ in 0..minutes {
-            wait.observe(protocol, wait.last_seen_at + MINUTE);
-        }
-        wait.due(MaintenanceOptions::default().finish_upgrade_after)
-    }
-
-    #[test]
-    fn a_newer_protocol_waits_for_a_day_so_that_nodes_can_go_back() {
-        let mut wait = PendingProtocolUpgrade::default();
-        assert_eq!(due_after(&mut wait, None, 7), None, "nothing newer is spoken by all");
-        assert_eq!(due_after(&mut wait, Some(4), DAY_MINUTES), None);
-        assert_eq!(due_after(&mut wait, Some(5), DAY_MINUTES), None, "another protocol waits anew");
-        assert_eq!(due_after(&mut wait, Some(5), 1), Some(5));
-    }
-
-    #[test]
-    fn a_downgrade_or_a_long_isolation_restarts_the_wait_for_an_upgrade() {
-        let mut wait = PendingProtocolUpgrade::default();
-        assert_eq!(due_after(&mut wait, Some(4), DAY_MINUTES), None);
-        assert_eq!(due_after(&mut wait, None, 1), None);
-        assert_eq!(due_after(&mut wait, Some(4), DAY_MINUTES), None);
-        wait.observe(Some(4), wait.last_seen_at + UPGRADE_OBSERVATION_GAP_MAX + MINUTE);
-        assert_eq!(due_after(&mut wait, Some(4), 1), None);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_election_does_not_restart_the_wait_for_an_upgrade() {
-        let mut maintenance = maintenance_of_founder();
-        assert_eq!(due_after(&mut maintenance.upgrade, Some(4), DAY_MINUTES), None);
-        maintenance.run_round(MINUTE * DAY_MINUTES, &MaintenanceOptions::default()).await;
-        assert_eq!(due_after(&mut maintenance.upgrade, Some(4), 1), Some(4));
     }
 }

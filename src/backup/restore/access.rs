@@ -11,11 +11,9 @@ pub enum RestoredAccess {
     Same,
     /// Access control is on, because an old node's settings had enabled it.
     TurnedOn,
-    /// Access control is off, because the old cluster used policy files, which are not restored.
-    LacksFiles,
-    /// Access control is off, but may have been on in the old cluster. That cluster had users or ACLs, and its nodes'
-    /// settings are unknown.
-    Doubtful,
+    /// Nodes deny clients until they have a policy. The old cluster used policy files, which are not restored, or it had
+    /// users or ACLs and its nodes' settings are unknown.
+    NeedsPolicy,
 }
 
 impl RestoredAccess {
@@ -25,9 +23,10 @@ impl RestoredAccess {
         let is_used = !users.by_name.is_empty() || old.access.policy != Policy::default();
         match settings {
             _ if old.access.is_on => Self::Same,
+            _ if old.access.needs_policy => Self::NeedsPolicy,
             Some(SettingsAccess::Enabled) => Self::TurnedOn,
-            Some(SettingsAccess::Files) => Self::LacksFiles,
-            None if is_used => Self::Doubtful,
+            Some(SettingsAccess::Files) => Self::NeedsPolicy,
+            None if is_used => Self::NeedsPolicy,
             Some(SettingsAccess::Off) | None => Self::Same,
         }
     }

@@ -6,7 +6,7 @@ use duramen_metadata::cluster::{
     Catalogue, Command, GroupMembers, Node, NodeState, PROTOCOL, Placement, Replica, ReplicaState,
     Topic,
 };
-use duramen_model::{FIRST_TOPIC, NodeId, Offset, ReplicaId, Term, TopicName};
+use duramen_model::{FIRST_TOPIC, Feature, NodeId, Offset, ReplicaId, Term, TopicName};
 use duramen_ops::build_info;
 use duramen_services::groups;
 use duramen_services::transactions;
@@ -62,8 +62,10 @@ pub(super) fn build_new_catalogue(
             *placement = Placement { replicas, founders: vec![id], term, start };
         }
     }
-    // Use the newest cluster protocol, because cold files need a recent one. The new cluster has no older nodes.
-    let raised = new.apply(&Command::RaiseProtocol { protocol: PROTOCOL });
+    // Cold files need a recent protocol. But stricter rules wait for `finish-upgrade`, so that a disaster does not also
+    // lock applications out.
+    let protocol = old.protocol.max(Feature::StrictAccess.since() - 1).min(PROTOCOL);
+    let raised = new.apply(&Command::RaiseProtocol { protocol });
     let fault = match raised {
         _ if old.protocol > PROTOCOL => {
             Some(format!("it has protocol {}: use that cluster's newer binary", old.protocol))

@@ -32,6 +32,20 @@ pub fn end_retention(manifest: &mut Manifest) -> Result<(), RestoreError> {
     Ok(())
 }
 
+/// Changes a manifest so that the cluster that is restored from it has access control off.
+///
+/// # Errors
+/// The backup's catalogue cannot be read.
+pub fn end_access_control(manifest: &mut Manifest) -> Result<(), RestoreError> {
+    let (mut catalogue, users) =
+        manifest.snapshot().map_err(|reason| RestoreError::Catalogue { reason })?;
+    catalogue.access.is_on = false;
+    catalogue.access.needs_policy = false;
+    manifest.settings_access = Some(crate::backup::SettingsAccess::Off);
+    manifest.catalogue = CatalogueRecord::Snapshot { catalogue, users, at: Offset(0) }.encode();
+    Ok(())
+}
+
 /// Builds a node's data directory from the `chosen` topics of a backup, or from all topics if `chosen` is empty. This
 /// function blocks, so another thread must drive `runtime`.
 ///

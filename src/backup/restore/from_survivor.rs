@@ -11,7 +11,7 @@ use super::survivor_dir::{SurvivingMetadata, SurvivorDirectory, unreadable};
 use super::target::io_error_at;
 use super::{LoweredPosition, OnProgress, RestoreError, Restored, RestoredAccess};
 use crate::backup::SettingsAccess;
-use crate::security::ACCESS_MARKER_FILE;
+use crate::security::{ACCESS_MARKER_FILE, FILES_MARKER_FILE};
 use crate::tiering;
 use duramen_metadata::cluster::{Catalogue, ReplicaState, Topic, Users};
 use duramen_model::{Clock, GroupId, NodeId, Offset, SystemClock, Term, TopicName};
@@ -165,9 +165,15 @@ impl<'s> Survivor<'s> {
     /// Returns whether any surviving node enforced access control, according to a marker file in its directory. Unlike
     /// the catalogue, that file also reflects access control that only the node's own settings enabled.
     fn settings_access(&self) -> Result<SettingsAccess, RestoreError> {
-        for SurvivorDirectory { path, .. } in &self.directories {
-            if path.join(ACCESS_MARKER_FILE).try_exists().map_err(io_error_at(path))? {
-                return Ok(SettingsAccess::Enabled);
+        let markers = [
+            (ACCESS_MARKER_FILE, SettingsAccess::Enabled),
+            (FILES_MARKER_FILE, SettingsAccess::Files),
+        ];
+        for (marker, access) in markers {
+            for SurvivorDirectory { path, .. } in &self.directories {
+                if path.join(marker).try_exists().map_err(io_error_at(path))? {
+                    return Ok(access);
+                }
             }
         }
         Ok(SettingsAccess::Off)

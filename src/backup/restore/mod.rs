@@ -25,7 +25,7 @@ pub use crate::backup::LoweredPosition;
 pub use access::RestoredAccess;
 pub use duramen_model::TERM_STEP;
 pub use error::RestoreError;
-pub use from_backup::{end_retention, restore};
+pub use from_backup::{end_access_control, end_retention, restore};
 pub use from_survivor::{Findings, FoundPartition, Survivor, Tier};
 pub(crate) use gap::first_new_offset;
 pub(crate) use old_log::{SurvivingReplicaLog, unless_damaged};

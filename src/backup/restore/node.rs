@@ -12,10 +12,11 @@ use super::{
 use crate::backup::SettingsAccess;
 use crate::log::disk::{Disk, RealDisk};
 use crate::replicas::files::{CONTROLLER, PARTITIONS};
-use crate::security::set_mark;
+use crate::security::certificates::save_crl;
+use crate::security::{ACCESS_MARKER_FILE, set_mark};
 use duramen_metadata::cluster::{Catalogue, CatalogueRecord, INTERNAL, Users};
 use duramen_model::{Clock, GroupId, Offset, Record, ReplicaId, SystemClock, Term, TopicName};
-use duramen_ops::data_dir::{Cluster, DataDir, FORMAT_VERSION, ReplicaRecord, Replicas};
+use duramen_ops::data_dir::{Cluster, DataDir, ReplicaRecord, Replicas, format_of};
 use duramen_services::groups;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -77,6 +78,7 @@ impl<'n> DataDirBuilder<'n> {
         )?;
         let access = RestoredAccess::of(origin.catalogue, origin.users, origin.settings_access);
         catalogue.access.is_on |= access == RestoredAccess::TurnedOn;
+        catalogue.access.needs_policy = access == RestoredAccess::NeedsPolicy;
         let all: Vec<_> = catalogue.hosted_by(NODE).zip(catalogue.partitions()).collect();
         let replicas = Mutex::new(BTreeMap::new());
         in_parallel(WAITING_THREADS, all.len(), &|number| {
@@ -125,8 +127,12 @@ impl<'n> DataDirBuilder<'n> {
         let replicas = self.replicas.values().map(|replica| replica.record.clone()).collect();
         let seen_incarnation = self.catalogue.last_incarnation;
         let directory = self.data_dir.path();
-        set_mark(directory, self.catalogue.access.is_on).map_err(io_error_at(directory))?;
-        self.data_dir.raise_format(FORMAT_VERSION)?;
+        let is_on = self.catalogue.access.is_on || self.catalogue.access.needs_policy;
+        set_mark(directory, ACCESS_MARKER_FILE, is_on).map_err(io_error_at(directory))?;
+        // The node must reject revoked certificates from its start, and not only once it has loaded the catalogue.
+        let revocations = self.origin.users.options().revocations.pem();
+        save_crl(directory, &revocations).map_err(io_error_at(directory))?;
+        self.data_dir.raise_format(format_of(self.catalogue.protocol))?;
         self.data_dir.set_replicas(&Replicas { seen_incarnation, replicas })?;
         self.data_dir.set_cluster(&Cluster { cluster_id: cluster_id.clone(), node: NODE })?;
         let partitions = self.replicas.values().map(|replica| RestoredPartition {

@@ -8,6 +8,7 @@ use super::RestoreError;
 use crate::log::disk::{Disk, RealDisk};
 use crate::replicas::files::{CONTROLLER, PARTITIONS};
 use crate::security::ACCESS_MARKER_FILE;
+use crate::security::certificates::SAVED_CRL;
 use duramen_ops::data_dir::{DataDirError, STANDBY, UNFINISHED, sync_directory};
 use rustix::fs::{Dir, FlockOperation, Mode, OFlags, flock, openat};
 use rustix::process::geteuid;
@@ -19,9 +20,10 @@ use std::path::{Path, PathBuf};
 
 pub(super) const LOCK: &str = "LOCK";
 const VERSION: &str = "VERSION";
-/// The files and directories that are moved out of staging before `VERSION`. All except `ACCESS_MARKER_FILE` must exist.
-const MOVED_ENTRIES: [&str; 6] =
-    [PARTITIONS, CONTROLLER, ACCESS_MARKER_FILE, "NODE", "replicas.json", "CLUSTER"];
+/// The files and directories that are moved out of staging before `VERSION`. All except the marker and the revocation
+/// lists must exist.
+const MOVED_ENTRIES: [&str; 7] =
+    [PARTITIONS, CONTROLLER, ACCESS_MARKER_FILE, SAVED_CRL, "NODE", "replicas.json", "CLUSTER"];
 /// The permissions of the restored data directory. Only its owner may access it, because it holds records and the
 /// users' credentials.
 const OWNER_ONLY_MODE: u32 = 0o700;
@@ -95,7 +97,7 @@ impl TargetDirectory {
         self.inherit_owner().map_err(io_error_at(&self.path))?;
         let staging = self.staging();
         for name in MOVED_ENTRIES.into_iter().chain([VERSION]) {
-            if name == ACCESS_MARKER_FILE
+            if [ACCESS_MARKER_FILE, SAVED_CRL].contains(&name)
                 && !staging.join(name).try_exists().map_err(io_error_at(&staging))?
             {
                 continue;

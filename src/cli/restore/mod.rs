@@ -14,7 +14,7 @@ use super::store_flags::ObjectStoreFlags;
 use clap::ArgGroup;
 use duramen::backup::restore::{
     LoweredPosition, OnProgress, RestoreError, Restored, RestoredAccess, check_target,
-    end_retention, restore,
+    end_access_control, end_retention, restore,
 };
 use duramen::backup::{self, BackupError, Manifest, other_clusters};
 use duramen_commands::support::progress::ProgressLine;
@@ -63,6 +63,9 @@ pub struct RestoreArgs {
     /// retention age or size are deleted within seconds.
     #[arg(long)]
     no_retention: bool,
+    /// Turn access control off in the new cluster, so that every client has full access.
+    #[arg(long, conflicts_with_all = ["into_cluster", "follow"])]
+    no_access_control: bool,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -168,6 +171,9 @@ impl RestoreArgs {
         if !self.no_retention {
             retention::note_over_limit(&manifest, &topics);
         }
+        if self.no_access_control {
+            end_access_control(&mut manifest).map_err(restore_failure)?;
+        }
         // Ignore an unreadable catalogue here, because `build` reports that error.
         let access = manifest.snapshot().ok();
         let access =
@@ -258,14 +264,10 @@ fn note_access(access: RestoredAccess) {
              the node with its access.admins and keys; `duramen acl off` leaves it to the \
              settings again"
         ),
-        RestoredAccess::LacksFiles => eprintln!(
-            "warning: the new node will be open to every client, unless it gets the old nodes' \
-             access.model_file and access.policy_file, which no backup has"
-        ),
-        RestoredAccess::Doubtful => eprintln!(
-            "warning: the new node will be open to every client. The backup has users or ACLs, \
-             but is too old to say whether settings enforced them. If they did, start the node \
-             with DURAMEN_ACCESS_ENABLED=true"
+        RestoredAccess::NeedsPolicy => eprintln!(
+            "note: the old nodes may have enforced a policy through their settings, which are not \
+             restored. A node enforces the cluster's ACLs unless you give it the old \
+             access.model_file and access.policy_file; `duramen acl off` ends that"
         ),
     }
 }

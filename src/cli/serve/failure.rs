@@ -54,6 +54,7 @@ pub fn not_started(error: NodeError) -> Failure {
                 .advice("change the settings of section [log]")
         },
         NodeError::Tls(error) => error.into(),
+        NodeError::Access(error) => Failure::new(FailureClass::Config, error.to_string()),
         NodeError::Telemetry(error) => Failure {
             cause: causes(&error),
             ..Failure::new(FailureClass::Config, error.to_string())

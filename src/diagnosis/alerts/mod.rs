@@ -12,11 +12,12 @@ use crate::metrics::NodeMetrics;
 use crate::replicas::partition::RunningReplica;
 use crate::tree::task;
 use duramen_api::control::ControlApi;
+use duramen_metadata::cluster::Catalogue;
 use duramen_model::{Clock, RaftIndex, ReplicaId};
 use duramen_observe::Wait;
-use duramen_observe::alerts::kinds::Kind;
+use duramen_observe::alerts::kinds::{Kind, UNFINISHED_UPGRADE};
 use duramen_observe::alerts::{
-    AlertSymptomTracker, Alerts, AnnouncedNodeShutdowns, Cause, Condition, Finding,
+    AlertSymptomTracker, Alerts, AnnouncedNodeShutdowns, Cause, Condition, Finding, Part,
     ReplicaCounterSample, ReplicaMetricBaselines, ServiceAlert, Symptom,
 };
 use duramen_ops::settings::AlertSettings;
@@ -108,6 +109,10 @@ impl AlertEvaluator {
         let catalogue = self.control.catalogue();
         let snapshot = self.explainer.groups.view.snapshot(&catalogue);
         maintenance::adjust_symptoms(&mut found, &catalogue, &snapshot, self.clock.wall());
+        // A mirror makes up its catalogue, and has no upgrade to finish.
+        if self.metrics.mirror_progress.is_none() {
+            found.extend(unfinished_upgrade(&catalogue));
+        }
         found
     }
 
@@ -198,6 +203,19 @@ impl AlertEvaluator {
         }
         found
     }
+}
+
+fn unfinished_upgrade(catalogue: &Catalogue) -> Option<Symptom> {
+    let available = catalogue.protocol_to_raise()?;
+    Some(Symptom {
+        kind: &UNFINISHED_UPGRADE,
+        part: Part::Other("cluster".into()),
+        sentence: format!(
+            "all nodes support protocol {available}, but the rules of protocol {} still hold",
+            catalogue.protocol
+        ),
+        advice: "duramen cluster finish-upgrade".into(),
+    })
 }
 
 fn sample(

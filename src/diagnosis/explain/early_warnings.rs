@@ -179,8 +179,8 @@ fn tls_files(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanati
 fn provider_keys(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> {
     let problem = facts.early_warning_inputs.provider_keys_problem.as_ref()?;
     let explanation = Explanation {
-        sentence: format!("this node has no recent keys of the identity provider: {problem}"),
-        next: "any earlier keys stay in force, but tokens with a newer key do not work".into(),
+        sentence: format!("this node has no current keys of the identity provider: {problem}"),
+        next: "tokens with the provider's newest key do not work".into(),
         advice: "check the provider, access.oidc_issuer and access.oidc_ca_file".into(),
         ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
     };

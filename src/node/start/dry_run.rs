@@ -12,7 +12,9 @@ use crate::security;
 use crate::security::certificates::NodeCertificates;
 use crate::tree::NodeError;
 use duramen_model::{Clock, NodeId, SystemClock};
-use duramen_ops::data_dir::{DataDirError, check_ownership, inspect, inspect_ignoring_lock};
+use duramen_ops::data_dir::{
+    Cluster, DataDirError, check_ownership, inspect, inspect_ignoring_lock,
+};
 use duramen_ops::settings::Settings;
 use slog::{Logger, o, warn};
 use std::sync::Arc;
@@ -44,12 +46,8 @@ impl Node {
         eviction::check_directory(&RealDisk, &settings.data_dir)?;
         check_controller_directory(&RealDisk, &settings.data_dir, cluster.as_ref())?;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
-        // A dry run does not open the controller's log, so it relies on the saved list of members. Even without that
-        // list, every node but the first has joined a cluster.
-        let members = KnownMembers::of(&settings.data_dir).load().unwrap_or_default();
-        let has_peers = members.len() > 1
-            || settings.gossip.joins()
-            || cluster.is_some_and(|cluster| cluster.node != NodeId(1));
+        let has_peers = has_peers(settings, cluster.as_ref());
+        security::start::check(settings, has_peers)?;
         let refused = NodeCertificates::dry_run(
             settings,
             &expected_rpc_address(settings),
@@ -62,12 +60,19 @@ impl Node {
     }
 }
 
+/// Returns whether a node belongs to a cluster of several nodes, or is about to join one. The controller's log is not open
+/// yet, so this relies on the saved list of members. Even without that list, every node but the first has joined.
+pub(super) fn has_peers(settings: &Settings, cluster: Option<&Cluster>) -> bool {
+    let members = KnownMembers::of(&settings.data_dir).load().unwrap_or_default();
+    members.len() > 1 || settings.gossip.joins() || cluster.is_some_and(|it| it.node != NodeId(1))
+}
+
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "tests write files of access control")]
 mod tests {
     use super::*;
     use duramen_metadata::access::{SigningKeys, TokenSigningAlgorithm};
-    use duramen_ops::data_dir::{Cluster, DataDir};
+    use duramen_ops::data_dir::DataDir;
     use std::fs;
     use std::path::Path;
 
@@ -122,6 +127,17 @@ mod tests {
         fs::write(file("keys.json"), &keys[..keys.len() - 3]).unwrap();
         let problems = rehearse(&settings).unwrap();
         assert!(problems.len() == 1 && problems[0].contains("keys.json"), "{problems:?}");
+    }
+
+    #[test]
+    fn a_private_token_key_keeps_a_node_from_starting() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut settings = settings_in(directory.path());
+        let file = settings.access.token_keys_file.insert(directory.path().join("issuer.json"));
+        let keys = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "k1").unwrap();
+        fs::write(file, keys.text()).unwrap();
+        let refused = rehearse(&settings).unwrap_err().to_string();
+        assert!(refused.contains("duramen token keys --public"), "{refused}");
     }
 
     #[test]

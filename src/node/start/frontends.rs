@@ -18,7 +18,7 @@ use duramen_admin::grpc::AdminService;
 use duramen_api::end_offsets::EndOffsetsApi;
 use duramen_api::readiness::NodeInfo;
 use duramen_api::topics::Topics;
-use duramen_frontends::grpc::{PeerService, PeerServiceDeps};
+use duramen_frontends::grpc::{GroupsServiceDeps, PeerService, PeerServiceDeps};
 use duramen_frontends::net::quota::ClientQuotaEnforcer;
 use duramen_frontends::peers::forward::ProduceForwarder;
 use duramen_frontends::route::PartitionRouter;
@@ -85,7 +85,7 @@ impl NodeStartupDeps {
         &self,
         cluster: &ClusterComponents,
         compaction: &Arc<dyn CompactionApi>,
-        groups: &duramen_frontends::grpc::GroupsServiceDeps,
+        groups: &GroupsServiceDeps,
         transactions: &LocalTransactionCoordinators,
         integrity: &Arc<dyn IntegrityApi>,
     ) -> PeerService {
@@ -109,7 +109,7 @@ impl NodeStartupDeps {
         &self,
         cluster: &ClusterComponents,
         files: CompactionAndIntegrityApis,
-        transactions: LocalTransactionCoordinators,
+        (groups, transactions): (&GroupsServiceDeps, LocalTransactionCoordinators),
         health: &Arc<HealthCheck>,
         topics: &NodeTopicService,
         metrics: &NodeMetrics,
@@ -129,6 +129,8 @@ impl NodeStartupDeps {
             schemas: self.start_schema_registry(topics),
             backups: self.backups(topics, &transactions, metrics),
             transactions: Some(Arc::new(transactions)),
+            groups: Some(Arc::clone(&groups.groups)),
+            links: self.links.clone(),
             compaction: Some(files.compaction),
             integrity: Some(files.integrity),
         }

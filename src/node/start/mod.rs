@@ -127,9 +127,9 @@ impl Node {
             NodeStartupDeps::open(settings, surroundings, mirrored.as_ref(), more)?;
         let partitions = base.partitions(mirrored.is_some())?;
         let registry = partitions.registry();
-        let (audit, access) = base.audit_and_access();
+        let (audit, access) = base.audit_and_access(mirrored.is_some());
         let read_only = mirrored.as_ref().map(MirrorPlan::read_only);
-        let (cluster, copies) = base.cluster(mirrored, &partitions);
+        let (cluster, copies) = base.cluster(mirrored, &partitions, &access);
         access.clone().spawn(&base.root, Arc::clone(&cluster.control), base.limits.quotas.clone());
         let metrics = base.metrics(registry, copies, &access, &cluster);
         let view = base.view(&cluster, &access);
@@ -158,9 +158,16 @@ impl Node {
                 &transactions,
                 &files.integrity,
             ),
-            groups,
             queue: base.start_queue(&topics, &metrics),
-            admin: base.admin_service(&cluster, files, transactions, &health, &topics, &metrics),
+            admin: base.admin_service(
+                &cluster,
+                files,
+                (&groups, transactions),
+                &health,
+                &topics,
+                &metrics,
+            ),
+            groups,
             topics,
             info: base.info(),
             clock: Arc::clone(&base.clock),
@@ -179,7 +186,7 @@ impl Node {
         };
         base.listen(&context, sockets);
         Ok(Self {
-            tree: base.start_tree(&metrics, &*cluster.control),
+            tree: base.start_tree(&metrics, &cluster.control),
             is_new: base.is_new,
             partitions,
             observer,
@@ -218,6 +225,8 @@ impl NodeStartupDeps {
         mirror::check(&data_dir, mirrored)?;
         eviction::check_directory(&*surroundings.disk, &settings.data_dir)?;
         check_controller_directory(&*surroundings.disk, &settings.data_dir, data_dir.cluster())?;
+        let has_peers = mirrored.is_none() && dry_run::has_peers(settings, data_dir.cluster());
+        crate::security::start::check(settings, has_peers)?;
         let actor_logger = surroundings.logger.new(o!("actor" => "node"));
         let certificates = NodeCertificates::open(
             settings,
@@ -419,6 +428,7 @@ impl NodeStartupDeps {
         &self,
         mirrored: Option<MirrorPlan>,
         partitions: &Partitions,
+        access: &AccessControlManager,
     ) -> (ClusterComponents, Option<Arc<MirrorProgressTracker>>) {
         let context = &self.partition_context;
         let Some(plan) = mirrored else {
@@ -433,8 +443,14 @@ impl NodeStartupDeps {
         let control = Arc::new(control);
         let cluster = ClusterComponents::none(context, Arc::clone(&control) as Arc<dyn ControlApi>);
         let data_dir = Arc::clone(&self.data_dir);
-        let mirror =
-            TopicMirrorTask::new(plan, context.clone(), data_dir, partitions.clone(), control);
+        let mirror = TopicMirrorTask::new(
+            plan,
+            context.clone(),
+            data_dir,
+            partitions.clone(),
+            control,
+            access.gate.clone(),
+        );
         let copies = Arc::clone(&mirror.progress);
         mirror.spawn(&self.root);
         (cluster, Some(copies))
@@ -460,13 +476,19 @@ impl NodeStartupDeps {
         }
     }
 
-    fn audit_and_access(&self) -> (AuditLog, AccessControlManager) {
+    fn audit_and_access(&self, is_mirror: bool) -> (AuditLog, AccessControlManager) {
         let directory = self.data_dir.path();
         let audit = AuditLog::new(directory, Arc::clone(&self.clock), self.named_logger("node"));
         report_truncated_log(&audit, directory, &self.named_logger("node/audit"));
         let logger = self.named_logger("node/access");
-        let access =
-            AccessControlManager::new(&self.settings, &self.data_dir, &self.clock, &audit, logger);
+        let access = AccessControlManager::new(
+            &self.settings,
+            &self.data_dir,
+            is_mirror,
+            &self.clock,
+            &audit,
+            logger,
+        );
         (audit, access)
     }
 
@@ -632,10 +654,10 @@ impl NodeStartupDeps {
     }
 
     /// Starts all actors, and logs where the node listens.
-    fn start_tree(&self, metrics: &NodeMetrics, control: &dyn ControlApi) -> TreeHandle {
+    fn start_tree(&self, metrics: &NodeMetrics, control: &Arc<dyn ControlApi>) -> TreeHandle {
         if let Some(certificates) = self.certificates.clone() {
             certificates.warn_of_missing_host(&advertised_rpc(&self.settings, self.rpc_addr));
-            certificates.spawn(&self.root, self.data_dir.node_id(), control.watch());
+            certificates.spawn(&self.root, self.data_dir.node_id(), Arc::clone(control));
         }
         let tree = metrics.tree.get_or_init(|| self.root.start()).clone();
         info!(self.logger, "listening"; &self.ports, "tls" => self.certificates.is_some());

@@ -38,6 +38,7 @@ def with_clients(duramen: str, tools: Path, directory: Path, nodes: list[Node]) 
     as_root("user add app", PASSWORD).check_returncode()
     for name in OBJECTS:
         as_root(f"acl add app {name} produce,consume,create,describe").check_returncode()
+    as_root("acl add app group:* Read").check_returncode()
     # This client sets the level of each new subject.
     as_root("acl add app js-kafkajs* alter").check_returncode()
     protoc = [sys.executable, "-m", "grpc_tools.protoc", f"-I{HERE}/protos", f"-I{sysconfig.get_path('purelib')}"]

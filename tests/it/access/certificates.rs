@@ -59,11 +59,8 @@ fn lacking(path: &str) -> String {
         ("log.v1.Log", _) => of("consume", "*"),
         ("duramen.v1.Log", "Produce" | "ProduceOnce") => of("produce", "other"),
         ("duramen.v1.Log", "Describe") => of("describe", "other"),
-        ("duramen.v1.Groups", "DeleteGroup") => {
-            "canary not permitted to consume a topic that this request to the group concerns; \
-             `duramen audit tail` names it"
-                .into()
-        }
+        ("duramen.v1.Groups", "DeleteGroup") => of("delete", "group:other"),
+        ("duramen.v1.Groups", "DescribeGroup") => of("describe", "group:other"),
         ("duramen.v1.Log" | "duramen.v1.Groups", _) => of("consume", "other"),
         ("duramen.v1.Keys", "GetKeys") => of("consume", "other"),
         ("duramen.v1.Keys", _) => of("produce", "other"),
@@ -83,7 +80,8 @@ fn lacking(path: &str) -> String {
         ("duramen.v1.Placement", _) => of("admin", "*"),
         ("duramen.v1.Admin", "ListQuotas") => of("describe", "*"),
         ("duramen.v1.Admin", "ListServices") => of("describe", "_services"),
-        ("duramen.v1.Admin", method) => match method.strip_suffix("Topic") {
+        ("duramen.v1.Admin", "AlterTopic") => of("alter", "the settings of other"),
+        ("duramen.v1.Admin", method) if !raw::is_for_nodes(path) => match method.strip_suffix("Topic") {
             Some(action) => of(&action.to_lowercase(), "other"),
             None => of("admin", "*"),
         },
@@ -112,7 +110,7 @@ fn a_certificate_without_rights_gets_nothing_by_any_method_and_one_with_them_doe
             .then(|| (Code::PermissionDenied, lacking(&path)));
         assert_eq!(told(&path, &canary), expected, "{path}");
         // The control.
-        if !path.starts_with("/duramen.v1.Peer/") && !path.ends_with("LeaveNode") {
+        if !raw::is_for_nodes(&path) && !path.ends_with("LeaveNode") {
             assert_permitted(raw::secured(node.rpc_addr(), &root), &path, None);
         }
     }

@@ -148,7 +148,10 @@ async fn tries(issuer: &Issuer, who: &str, aim: SocketAddr) -> Vec<&'static str>
         got.push("consume");
     }
     let mut admin = client.admin();
-    let grab = pb::ChangeAccessRequest { change: Some(Change::Add("p, canary, *, *".into())) };
+    let grab = pb::ChangeAccessRequest {
+        change: Some(Change::Add("p, canary, *, *".into())),
+        force: true,
+    };
     if admin.change_access(grab).await.is_ok() {
         got.push("change the policy");
     }

@@ -37,7 +37,10 @@ fn commit(client: &ClusterClient) -> Result<(), ClientError> {
 fn positions_are_shown_set_and_deleted_only_by_clients_that_may_read_the_topic() {
     let issuer = Issuer::new();
     let node = TestNode::builder().settings(issuer.trusted()).start();
-    issuer.enforce(node.rpc_addr(), "p, alice, log, consume\np, bob, other, consume");
+    issuer.enforce(
+        node.rpc_addr(),
+        "p, alice, log, consume\np, bob, other, consume\np, *, group:*, All",
+    );
     let [alice, bob] = ["alice", "bob"].map(|subject| client(&issuer, &node, subject));
     assert_eq!(code(&commit(&bob)), Some(Code::PermissionDenied));
     commit(&alice).unwrap();
@@ -80,7 +83,7 @@ fn only_an_administrator_changes_the_replicas_of_the_topic_of_groups() {
 fn a_member_whose_right_is_taken_has_to_leave() {
     let issuer = Issuer::new();
     let node = TestNode::builder().settings(issuer.trusted()).start();
-    issuer.enforce(node.rpc_addr(), "p, alice, log, consume");
+    issuer.enforce(node.rpc_addr(), "p, alice, log, consume\np, *, group:*, Read");
     let join = |subject| {
         let client = client(&issuer, &node, subject);
         client.member(GROUP, vec!["log".into()], "test", PATIENCE)
@@ -90,7 +93,7 @@ fn a_member_whose_right_is_taken_has_to_leave() {
     let mut member = join("alice");
     let assigned = block_on(member.next()).unwrap();
     assert!(matches!(&assigned, GroupEvent::Assigned(at) if at.len() == 1), "{assigned:?}");
-    issuer.change(node.rpc_addr(), Change::Load("p, root, *, *\n".into()));
+    issuer.change(node.rpc_addr(), Change::Load("p, root, *, *\np, *, group:*, Read".into()));
     let ended = block_on(async {
         loop {
             match member.next().await {
@@ -106,14 +109,15 @@ fn a_member_whose_right_is_taken_has_to_leave() {
 const SUBJECTS: [(&str, bool); 5] =
     [("nobody", false), ("alice", false), ("bob", false), ("denied", false), ("both", true)];
 
-/// A node with the topics `log` and `other`, and the rules of [`SUBJECTS`].
+/// A node with the topics `log` and `other`, and the rules of [`SUBJECTS`]. Every group is granted to all.
 fn start(issuer: &Issuer) -> TestNode {
     let node = TestNode::builder().settings(issuer.trusted()).start();
     issuer.enforce(
         node.rpc_addr(),
         "p, alice, log, consume\np, bob, other, consume\np, role:reader, *, consume\n\
          g, both, role:reader\ng, denied, role:reader\np, denied, lo*, consume, deny\n\
-         p, writer, *, produce\np, void, x-*, consume\np, void, x*, consume, deny",
+         p, writer, *, produce\np, void, x-*, consume\np, void, x*, consume, deny\n\
+         p, *, group:*, All",
     );
     let other = pb::CreateTopicRequest { name: "other".into(), ..Default::default() };
     block_on(issuer.admin(node.rpc_addr()).create_topic(other)).unwrap();

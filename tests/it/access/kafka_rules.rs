@@ -153,10 +153,10 @@ fn topics_and_rules_that_were_applied_leave_nothing_to_plan() {
 }
 
 #[test]
-fn a_consumers_rules_reserve_its_group_on_all_ports_until_they_are_removed() {
+fn a_group_admits_only_the_clients_that_an_acl_names_on_all_ports() {
     let issuer = Issuer::new();
     let node = TestNode::builder().settings(issuer.trusted()).start();
-    issuer.enforce(node.rpc_addr(), "p, bob, log, consume");
+    issuer.enforce(node.rpc_addr(), "p, bob, log, consume\np, bob, group:own, Read");
     let [mut root, mut ada, mut bob] =
         ["root", "ada", "bob"].map(|subject| signed_in(&issuer, &node, subject));
     let rules = [
@@ -166,13 +166,14 @@ fn a_consumers_rules_reserve_its_group_on_all_ports_until_they_are_removed() {
     ];
     assert_eq!(create(&mut root, 3, &rules), [0; 3]);
     until("ada has a position", || kafka::commit(&mut ada, "shop", None, ("log", 0)) == 0);
-    until("another group is open", || kafka::commit(&mut bob, "own", None, ("log", 0)) == 0);
+    until("bob has one too", || kafka::commit(&mut bob, "own", None, ("log", 0)) == 0);
 
     let denied = Code::GroupAuthorizationFailed.code();
     assert_eq!(kafka::commit(&mut bob, "shop", None, ("log", 0)), denied);
+    assert_eq!(kafka::commit(&mut bob, "without-an-acl", None, ("log", 0)), denied);
     assert_eq!(block_on(bob.ask(3, &kafka::join("shop", "log"))).error_code, denied);
     assert_eq!(kafka::delete_position(&mut ada, "shop", "log"), denied, "that needs Delete");
-    until("bob sees only the open group", || {
+    until("bob sees only his group", || {
         let listed = block_on(bob.ask(4, &ListGroupsRequest::default())).groups;
         listed.iter().map(|one| &**one.group_id).eq(["own"])
     });
@@ -186,11 +187,13 @@ fn a_consumers_rules_reserve_its_group_on_all_ports_until_they_are_removed() {
     let case = pb::TestAccessRequest { subject, action, object };
     let tested = block_on(issuer.admin(node.rpc_addr()).test_access(case)).unwrap();
     let line = "p, ada, group:shop, Read, allow";
-    assert_eq!((tested.permitted, tested.passes, tested.rules), (false, false, vec![line.into()]));
+    assert_eq!((tested.permitted, tested.passes, tested.rules), (false, false, vec![]));
 
     issuer.change(node.rpc_addr(), Change::Remove(line.into()));
-    assert_eq!(kafka::commit(&mut bob, "shop", None, ("log", 0)), 0);
-    assert_eq!(read_back(&mut root, 3).len(), 2);
+    for client in [&mut ada, &mut bob] {
+        assert_eq!(kafka::commit(client, "shop", None, ("log", 0)), denied);
+    }
+    assert_eq!(read_back(&mut root, 3).len(), 3);
     until("the change and the denial are audited", || {
         // The directory is created with the first entry.
         let Ok(files) = std::fs::read_dir(node.data_dir().join("audit")) else { return false };
@@ -315,4 +318,71 @@ fn a_waiting_fetch_session_loses_a_partition_with_its_permission_and_gets_it_bac
     assert_eq!(bob.ask(&bob.request(&[])), denied);
     assert_eq!(destroy(&mut root, 3, &deny[0]), 1);
     until("it may read again", || bob.ask(&bob.request(&[])) == [(0, 0, 1, true)]);
+}
+
+#[test]
+fn alter_adds_partitions_and_alter_configs_changes_settings_on_all_ports() {
+    let issuer = Issuer::new();
+    let node = TestNode::builder().settings(issuer.trusted()).start();
+    issuer
+        .enforce(node.rpc_addr(), "p, scaler, topic:log, Alter\np, tuner, topic:log, AlterConfigs");
+    for (subject, expected) in [("scaler", [true, false]), ("tuner", [false, true])] {
+        let mut client = signed_in(&issuer, &node, subject);
+        let grow =
+            create_partitions_request::CreatePartitionsTopic::default().with_assignments(None);
+        let grow = CreatePartitionsRequest::default()
+            .with_topics(vec![grow.with_name(topic("log")).with_count(2)]);
+        let config = incremental_alter_configs_request::AlterableConfig::default()
+            .with_name("retention.ms".into())
+            .with_value(Some("86400000".into()));
+        let resource = incremental_alter_configs_request::AlterConfigsResource::default()
+            .with_resource_type(TOPIC)
+            .with_resource_name("log".into())
+            .with_configs(vec![config]);
+        let tune = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+        let by_kafka = [
+            block_on(client.ask(1, &grow)).results[0].error_code,
+            block_on(client.ask(0, &tune)).responses[0].error_code,
+        ];
+        let denied = Code::TopicAuthorizationFailed.code();
+        assert_eq!(by_kafka, expected.map(|may| if may { 0 } else { denied }), "{subject}");
+
+        let values = [("retention_age".into(), "2d".into())].into();
+        let by_grpc =
+            [(3, None), (0, Some(pb::TopicSettings { values }))].map(|(partitions, settings)| {
+                let request = pb::AlterTopicRequest {
+                    name: "log".into(),
+                    partitions,
+                    settings,
+                    ..Default::default()
+                };
+                code(&block_on(
+                    issuer.client(node.rpc_addr(), subject).admin().alter_topic(request),
+                ))
+            });
+        assert_eq!(by_grpc, expected.map(|may| (!may).then_some(tonic::Code::PermissionDenied)));
+    }
+}
+
+#[test]
+fn a_deny_for_a_principal_in_kafkas_notation_denies_and_hides_the_topic_from_the_status() {
+    let issuer = Issuer::new();
+    let node = TestNode::builder().settings(issuer.trusted()).start();
+    let deny = "p, User:bob, salaries, *, deny";
+    issuer.enforce(node.rpc_addr(), &format!("p, *, *, describe\n{deny}"));
+    let topic = pb::CreateTopicRequest {
+        name: "salaries".into(),
+        replication_factor: 2,
+        ..Default::default()
+    };
+    block_on(issuer.admin(node.rpc_addr()).create_topic(topic)).unwrap();
+    let status = |subject| {
+        let mut admin = issuer.client(node.rpc_addr(), subject).admin();
+        format!("{:?}", block_on(admin.cluster_status(pb::ClusterStatusRequest {})).unwrap())
+    };
+    assert!(status("ada").contains("the topic salaries has two replicas"));
+    let hidden = status("bob");
+    assert!(!hidden.contains("salaries") && hidden.contains("the topic (hidden-"), "{hidden}");
+    issuer.change(node.rpc_addr(), Change::Remove(deny.into()));
+    assert!(status("bob").contains("salaries"));
 }

@@ -115,7 +115,7 @@ impl Issuer {
 /// Changes the policy as its administrator, once there is a cluster.
 pub fn change(admin: &mut Admin, change: Change) -> pb::AccessState {
     let is_removal = matches!(change, Change::Remove(_));
-    let request = pb::ChangeAccessRequest { change: Some(change) };
+    let request = pb::ChangeAccessRequest { change: Some(change), force: true };
     let mut state = None;
     let mut may_be_stored = false;
     until("there is a cluster, and root may change its policy", || {

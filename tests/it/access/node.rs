@@ -249,6 +249,7 @@ fn no_administrator_is_locked_out_by_mistake_and_decisions_can_be_tested() {
     let mut root = issuer.admin(node.rpc_addr());
     let switch = duramen_client::wire::pb::duramen::v1::ChangeAccessRequest {
         change: Some(Change::Switch(true)),
+        force: true,
     };
     let refused = block_on(root.change_access(switch.clone()));
     assert_eq!(code(&refused), Some(Code::FailedPrecondition), "{refused:?}");

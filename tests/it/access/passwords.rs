@@ -3,6 +3,7 @@
 use super::kafka::signed_in;
 use super::{FOLLOW, Issuer, code};
 use crate::frontends::kafka::Client as Kafka;
+use crate::frontends::kafka_fetch::Consumer;
 use crate::frontends::kafka_groups::metadata;
 use crate::harness::binary;
 use base64::Engine;
@@ -165,6 +166,8 @@ fn another_password_or_a_deletion_ends_connections_and_streams() {
         let mut stream = block_on(reader.fetch(&Target::topic("log"), FOLLOW)).unwrap();
         set_user(&mut admin, "bob", password);
         assert!(clients.iter_mut().all(sees_log), "another user's change does nothing");
+        set_user(&mut admin, "ada", password);
+        assert!(clients.iter_mut().all(sees_log), "the same password again does nothing");
         match next {
             Some(next) => set_user(&mut admin, "ada", next),
             None => drop(
@@ -186,6 +189,17 @@ fn another_password_or_a_deletion_ends_connections_and_streams() {
             }
         });
     }
+}
+
+#[test]
+fn a_fetch_that_waits_when_the_password_changes_gets_a_retriable_error() {
+    let issuer = Issuer::new();
+    let node = start(&issuer);
+    let mut consumer = Consumer::new(plain(&node, "ada", PASSWORD).unwrap(), "log");
+    assert_eq!(consumer.ask(&consumer.request(&[(0, 0)])), [(0, 0, 0, false)]);
+    let change = || set_user(&mut issuer.admin(node.rpc_addr()), "ada", "next");
+    let retriable = KafkaCode::NotLeaderOrFollower.code();
+    assert_eq!(consumer.ask_during(&node, "log", change), [(0, retriable, -1, false)]);
 }
 
 #[test]

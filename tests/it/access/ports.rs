@@ -78,7 +78,7 @@ fn every_method_refuses_a_client_without_permission() {
     let root = issuer.token("root");
     let canary = issuer.token("canary");
     for (at, path) in raw::methods().into_iter().enumerate() {
-        let is_of_nodes = path.starts_with("/duramen.v1.Peer/");
+        let is_of_nodes = raw::is_for_nodes(&path);
         if !is_of_nodes {
             assert_eq!(outcome(&node, &path, None), Some(Code::Unauthenticated), "{path}");
         }

@@ -66,10 +66,14 @@ impl Provider {
 
     /// Replaces the provider's key, and returns a token that is signed with the new one.
     fn rotate(&self, kid: &str) -> String {
+        self.rotate_for(kid, "ada")
+    }
+
+    fn rotate_for(&self, kid: &str, account: &str) -> String {
         let key = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, kid).unwrap();
         *self.key_set.lock() = key.for_nodes();
         let claims = RequiredTokenClaims { issuer: self.url.clone(), ..Default::default() };
-        new_token(&key, "ada", &claims, now(), Duration::from_secs(3600)).unwrap()
+        new_token(&key, account, &claims, now(), Duration::from_secs(3600)).unwrap()
     }
 }
 
@@ -104,7 +108,7 @@ fn a_node_follows_a_rotation_and_restarts_while_the_provider_is_broken() {
         settings.access.oidc_ca_file = Some(certificates.join("ca.pem"));
     });
     let node = builder.start();
-    local.enforce(node.rpc_addr(), "p, ada, *, consume");
+    local.enforce(node.rpc_addr(), "p, oidc:ada, *, consume");
     until_saved(&node, "first-key");
     until_accepted(&node, &first);
     let options = ClientOptions { token: Bearer::new(&first).unwrap(), ..Default::default() };
@@ -134,4 +138,24 @@ fn the_largest_token_reaches_the_verification_on_the_grpc_port() {
     let mut client = block_on(Client::connect(&node.rpc_addr().to_string(), options)).unwrap();
     let error = block_on(client.describe("log")).unwrap_err().to_string();
     assert!(error.contains("the token cannot be read"), "{error}");
+}
+
+#[test]
+fn an_account_that_is_called_root_is_not_the_local_root() {
+    let pki = Pki::new();
+    let certificates = pki.node("login");
+    let provider = Provider::start(&certificates);
+    let token = provider.rotate_for("key", "root");
+    let local = Issuer::new();
+    let builder = TestNode::builder().settings(local.trusted()).settings(|settings| {
+        settings.access.oidc_issuer = Value::read(&provider.url).unwrap();
+        settings.access.oidc_ca_file = Some(certificates.join("ca.pem"));
+    });
+    let node = builder.start();
+    local.enforce(node.rpc_addr(), "");
+    until_accepted(&node, &token);
+    let options = ClientOptions { token: Bearer::new(&token).unwrap(), ..Default::default() };
+    let mut client = block_on(Client::connect(&node.rpc_addr().to_string(), options)).unwrap();
+    let error = block_on(client.describe("log")).unwrap_err().to_string();
+    assert!(error.contains("oidc:root not permitted"), "{error}");
 }

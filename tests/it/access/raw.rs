@@ -15,15 +15,19 @@ use tonic::{Request, Status, Streaming};
 
 /// Any authenticated client may call these, as in proglog and in Kafka. It sees only topics that it has a permission
 /// for.
-pub const OPEN_TO_THE_KNOWN: [&str; 7] = [
+pub const OPEN_TO_THE_KNOWN: [&str; 6] = [
     "/log.v1.Log/GetServers",
     "/duramen.v1.Log/Metadata",
     "/duramen.v1.Admin/ListTopics",
     "/duramen.v1.Groups/ListGroups",
-    "/duramen.v1.Groups/DescribeGroup",
     "/duramen.v1.Queue/ListNamespaces",
     "/duramen.v1.Queue/Settle",
 ];
+
+/// Returns whether only nodes may call the method.
+pub fn is_for_nodes(path: &str) -> bool {
+    path.starts_with("/duramen.v1.Peer/") || path == "/duramen.v1.Admin/ListAccessUses"
+}
 
 /// Gives the group `other` a position in the topic `log`.
 pub fn create_group(mut groups: Groups) {

@@ -17,24 +17,26 @@ fn acl_on_names_a_node_that_is_down_and_that_node_holds_clients_back_at_its_star
     let mut cluster = start_with(&issuer, 3, |_| {});
     issuer.change(cluster.node(1).rpc_addr(), Change::Load("p, root, *, *".into()));
     cluster.until_healthy();
-    let away = cluster.node(3).rpc_addr().to_string();
+    let away = cluster
+        .node(3)
+        .cluster()
+        .control
+        .catalogue()
+        .node_name(cluster.node(3).cluster().control.node().unwrap());
     cluster.stop_node(3);
     let address = cluster.node(1).rpc_addr().to_string();
     let token = issuer.token("root");
-    until("only the node that is down is named", || {
-        let output = run(&["acl", "on", "--addr", &address, "--token", &token], b"");
-        let notes = String::from_utf8(output.stderr).unwrap();
-        let is_alone = notes.lines().count() == 1;
-        output.status.success() && is_alone && notes.contains(&format!("{away}) was not reached"))
-    });
-
-    let strict = ["acl", "on", "--require-all", "--addr", &address, "--token", &token];
-    until("--require-all fails because of that node", || {
-        let output = run(&strict, b"");
-        assert!(!output.status.success(), "{output:?}");
-        output.status.code() == Some(69)
-            && String::from_utf8_lossy(&output.stderr).contains("not every node has confirmed")
-    });
+    let command = ["acl", "on", "--addr", &address, "--token", &token];
+    for flags in [&[][..], &["--require-all"]] {
+        until("the command fails because of that node alone", || {
+            let output = run(&[&command, flags].concat(), b"");
+            assert!(!output.status.success(), "{output:?}");
+            let error = String::from_utf8_lossy(&output.stderr);
+            output.status.code() == Some(69)
+                && error.contains(&format!("confirmed that: {away} may"))
+        });
+    }
+    until("--force succeeds", || run(&[&command[..], &["--force"]].concat(), b"").status.success());
 
     // Alone, it cannot learn of the change: it serves, but only after it has waited for the others.
     cluster.crash(1);

@@ -1,8 +1,9 @@
 // An administrator cannot lock itself out, a node tells which rules decide, and a lock-out can be undone.
 
-use super::Issuer;
+use super::{Issuer, raw};
 use crate::harness::binary::{self, Binary};
-use duramen::testing::{Cluster, TestNode, until};
+use duramen::testing::{Cluster, TestNode, block_on, until};
+use duramen_client::wire::pb::duramen::v1::change_access_request::Change;
 use std::path::Path;
 
 /// Runs `duramen acl` at a node, with or without a token; returns the exit code and the output.
@@ -49,19 +50,34 @@ fn a_client_cannot_enable_a_policy_that_locks_it_out() {
 }
 
 #[test]
-fn acl_on_warns_if_nodes_cannot_authenticate_each_other() {
+fn acl_on_fails_if_nodes_cannot_authenticate_each_other() {
     let issuer = Issuer::new();
     let cluster = Cluster::start_with(2, issuer.trusted());
     let address = cluster.node(1).rpc_addr();
-    super::cluster::enforce_everywhere(&issuer, &cluster, "");
-    let mut output = String::new();
-    until("both nodes confirm", || {
-        let (status, text) =
-            acl(&issuer, &address.to_string(), Some("root"), &["on", "--require-all"]);
-        output = text;
-        status == 0
-    });
-    assert!(output.contains("warning: nodes cannot authenticate each other"), "{output}");
+    issuer.change(address, Change::Load("p, root, *, *".into()));
+    let (status, output) = acl(&issuer, &address.to_string(), Some("root"), &["on", "--force"]);
+    assert!(status == 1 && output.contains("gossip.key"), "{output}");
+    assert!(acl(&issuer, &address.to_string(), None, &["list"]).1.contains("not in force"));
+}
+
+#[test]
+fn without_tls_or_a_key_a_protected_node_neither_admits_a_peer_nor_starts_with_one() {
+    let issuer = Issuer::new();
+    let node = TestNode::builder().settings(issuer.trusted()).start();
+    issuer.enforce(node.rpc_addr(), "");
+    let peer_methods = raw::methods().into_iter().filter(|path| path.contains(".Peer/"));
+    for path in peer_methods {
+        let called = block_on(async {
+            raw::call(raw::channel(node.rpc_addr()).await, &path, &[], Default::default()).await
+        });
+        assert_eq!(called.unwrap_err().code(), tonic::Code::Unauthenticated, "{path}");
+    }
+
+    let stopped = node.stop();
+    let mut command = binary::serve(stopped.data_dir(), &["--join", "127.0.0.1:1"]);
+    let output = crate::harness::process::run_command(&mut command, b"");
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(78) && error.contains("gossip.key"), "{error}");
 }
 
 #[test]

@@ -122,7 +122,7 @@ fn a_replaced_file_of_keys_is_read_again_although_size_and_time_are_the_same() {
 }
 
 #[test]
-fn a_node_warns_of_keys_that_make_tokens_where_it_needs_none() {
+fn a_node_refuses_a_private_key_and_warns_of_a_readable_secret() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path();
     let owner = Owner { dir, rpc: "127.0.0.1:0".into() };
@@ -130,8 +130,11 @@ fn a_node_warns_of_keys_that_make_tokens_where_it_needs_none() {
     owner.text("token keys --new shared.json --kind hs256");
     owner.keys("pair.json");
     std::fs::set_permissions(dir.join("shared.json"), PermissionsExt::from_mode(0o644)).unwrap();
+    let refused = owner.run("serve --dry-run --token-keys-file pair.json", &[]);
+    let told = String::from_utf8(refused.stderr).unwrap();
+    assert_eq!(refused.status.code(), Some(78), "{told}");
+    assert!(told.contains("duramen token keys --public"), "{told}");
     for (file, expected) in [
-        ("pair.json", "the issuer, with the private halves"),
         ("shared.json", "others on this machine can read a key that creates tokens"),
         ("keys.json", ""),
     ] {
@@ -149,9 +152,10 @@ fn a_node_that_starts_warns_of_its_keys_once() {
     let directory = tempfile::tempdir().unwrap();
     let dir = directory.path();
     let owner = Owner { dir, rpc: "127.0.0.1:0".into() };
-    owner.text("token keys --new pair.json");
+    owner.text("token keys --new shared.json --kind hs256");
     let config = dir.join("node.toml");
-    let keys = dir.join("pair.json");
+    let keys = dir.join("shared.json");
+    std::fs::set_permissions(&keys, PermissionsExt::from_mode(0o644)).unwrap();
     let log = dir.join("log");
     std::fs::write(&config, SETTINGS).unwrap();
     let [config, keys] = [&config, &keys].map(|file| file.to_str().unwrap());
@@ -165,7 +169,7 @@ fn a_node_that_starts_warns_of_its_keys_once() {
         if text.contains("the access policy was loaded") { Ok(()) } else { Err(text) }
     });
     drop(node);
-    let warned = told().lines().filter(|line| line.contains("can make tokens")).count();
+    let warned = told().lines().filter(|line| line.contains("a key that creates tokens")).count();
     assert_eq!(warned, 1, "{}", told());
 }
 

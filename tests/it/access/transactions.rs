@@ -1,4 +1,4 @@
-// Transactions under access control: an id belongs to one subject, and permissions hold inside a transaction.
+// Transactions under access control: an id needs an ACL, and permissions hold inside a transaction.
 
 use super::Issuer;
 use super::kafka::signed_in;
@@ -66,12 +66,16 @@ pub fn without_rules(client: &mut Client, key: ApiKey) -> Option<()> {
 fn a_client_can_neither_fence_nor_use_nor_see_the_id_of_another() {
     let issuer = Issuer::new();
     let node = TestNode::builder().settings(issuer.trusted()).start();
-    issuer.enforce(node.rpc_addr(), "p, alice, log, produce\np, bob, log, produce\n");
+    issuer.enforce(
+        node.rpc_addr(),
+        "p, *, log, produce\np, alice, transaction:a, Write\np, bob, transaction:b, Write",
+    );
     let [alice, bob, root] =
         &mut ["alice", "bob", "root"].map(|who| signed_in(&issuer, &node, who));
     let producer = started(alice, "a");
     producer.send(alice, "log", 0, "x").unwrap();
     assert_eq!(Producer::init(bob, "a", 600_000).unwrap_err(), DENIED);
+    assert_eq!(Producer::init(bob, "without-an-acl", 600_000).unwrap_err(), DENIED);
     assert_eq!(producer.send(bob, "log", 1, "x"), Err(DENIED));
     let under_own_id = Producer { name: started(bob, "b").name, ..producer };
     assert_eq!(under_own_id.send(bob, "log", 1, "x"), Err(Code::InvalidProducerIdMapping));

@@ -34,6 +34,15 @@ const SHARED: &str = "shared";
 const TOPIC_DENIED: i16 = 29;
 const GROUP_DENIED: i16 = 30;
 
+/// What a client without rules for topics is told about groups.
+#[derive(Clone, Copy)]
+struct GroupCodes {
+    /// The codes that a group request may get if it names a topic.
+    with_topic: &'static [i16],
+    /// The code for describing a group.
+    described: &'static [i16],
+}
+
 /// A node that is in use by others.
 struct Scene {
     issuer: Issuer,
@@ -48,7 +57,7 @@ impl Scene {
     fn new() -> Self {
         let issuer = Issuer::new();
         let node = TestNode::builder().settings(issuer.trusted()).start();
-        issuer.enforce(node.rpc_addr(), "");
+        issuer.enforce(node.rpc_addr(), "p, joiner, group:*, Read");
         let mut root = issuer.client(node.rpc_addr(), "root");
         let create = pb::CreateTopicRequest { name: TOPIC.into(), ..Default::default() };
         block_on(root.admin().create_topic(create)).unwrap();
@@ -234,12 +243,6 @@ fn for_topics(scene: &Scene, client: &mut Client, key: ApiKey) -> Option<()> {
             assert_eq!(ask(client, 12, create).topics[0].error_code, TOPIC_DENIED);
             ask(client, 12, kafka::metadata(TOPIC)).topics[0].error_code
         }
-        ApiKey::OffsetCommit => kafka::commit(client, RUNNING, Some(&scene.member), (TOPIC, 0)),
-        ApiKey::OffsetFetch => {
-            let all = OffsetFetchRequest::default().with_group_id(group(RUNNING)).with_topics(None);
-            assert!(ask(client, 5, all).topics.is_empty());
-            kafka::position(client, RUNNING, TOPIC).unwrap_err()
-        }
         _ => return None,
     };
     assert_eq!(code, TOPIC_DENIED, "{key:?}");
@@ -247,7 +250,7 @@ fn for_topics(scene: &Scene, client: &mut Client, key: ApiKey) -> Option<()> {
 }
 
 /// Requests that change groups, in the name of the member where they name one.
-fn for_groups(scene: &Scene, client: &mut Client, key: ApiKey) -> Option<()> {
+fn for_groups(scene: &Scene, client: &mut Client, key: ApiKey, codes: GroupCodes) -> Option<()> {
     let id = scene.member.member_id.clone();
     let generation = scene.member.generation_id;
     let code = match key {
@@ -255,7 +258,7 @@ fn for_groups(scene: &Scene, client: &mut Client, key: ApiKey) -> Option<()> {
             let worker = kafka::join("new", TOPIC).with_protocol_type("connect".into());
             let member = kafka::join(RUNNING, TOPIC).with_member_id(id);
             for request in [member, kafka::join("new", TOPIC), kafka::join(STOPPED, "log")] {
-                assert_eq!(ask(client, 3, request).error_code, TOPIC_DENIED);
+                assert!(codes.with_topic.contains(&ask(client, 3, request).error_code));
             }
             ask(client, 3, worker).error_code
         }
@@ -266,7 +269,7 @@ fn for_groups(scene: &Scene, client: &mut Client, key: ApiKey) -> Option<()> {
         }
         ApiKey::ConsumerGroupHeartbeat => {
             for request in [joining("new", "m", TOPIC), joining(RUNNING, "m", TOPIC)] {
-                assert_eq!(ask(client, 1, request).error_code, TOPIC_DENIED);
+                assert!(codes.with_topic.contains(&ask(client, 1, request).error_code));
             }
             let leaving = joining(ASSIGNED, "m", TOPIC).with_member_epoch(-1);
             ask(client, 1, leaving.with_subscribed_topic_names(None)).error_code
@@ -287,16 +290,22 @@ fn for_groups(scene: &Scene, client: &mut Client, key: ApiKey) -> Option<()> {
 }
 
 /// Requests for share groups.
-fn for_shares(scene: &Scene, client: &mut Client, key: ApiKey) -> Option<()> {
-    let (code, expected) = match key {
+fn for_shares(scene: &Scene, client: &mut Client, key: ApiKey, codes: GroupCodes) -> Option<()> {
+    let (code, expected): (_, &[i16]) = match key {
         ApiKey::ShareGroupHeartbeat => {
             let leaving = shares::joining(SHARED, "m", "log").with_member_epoch(-1);
-            assert_eq!(ask(client, 1, leaving).error_code, TOPIC_DENIED);
-            (ask(client, 1, shares::joining("new", "m", TOPIC)).error_code, TOPIC_DENIED)
+            assert!(codes.with_topic.contains(&ask(client, 1, leaving).error_code));
+            (ask(client, 1, shares::joining("new", "m", TOPIC)).error_code, codes.with_topic)
         }
         ApiKey::ShareFetch => {
             let answer = ask(client, 1, shares::fetching(SHARED, "m", scene.topic_id, &[]));
-            (answer.responses[0].partitions[0].error_code, TOPIC_DENIED)
+            (
+                answer
+                    .responses
+                    .first()
+                    .map_or(answer.error_code, |it| it.partitions[0].error_code),
+                codes.with_topic,
+            )
         }
         ApiKey::ShareAcknowledge => {
             use share_acknowledge_request::*;
@@ -307,11 +316,17 @@ fn for_shares(scene: &Scene, client: &mut Client, key: ApiKey) -> Option<()> {
             let request = ShareAcknowledgeRequest::default().with_group_id(Some(group(SHARED)));
             let request = request.with_member_id(Some("m".into())).with_share_session_epoch(-1);
             let answer = ask(client, 1, request.with_topics(vec![of.with_partitions(vec![part])]));
-            (answer.responses[0].partitions[0].error_code, TOPIC_DENIED)
+            (
+                answer
+                    .responses
+                    .first()
+                    .map_or(answer.error_code, |it| it.partitions[0].error_code),
+                codes.with_topic,
+            )
         }
         ApiKey::ShareGroupDescribe => {
             let request = ShareGroupDescribeRequest::default().with_group_ids(vec![group(SHARED)]);
-            (ask(client, 1, request).groups[0].error_code, 0)
+            (ask(client, 1, request).groups[0].error_code, codes.described)
         }
         ApiKey::DescribeShareGroupOffsets => {
             use describe_share_group_offsets_request::*;
@@ -319,22 +334,53 @@ fn for_shares(scene: &Scene, client: &mut Client, key: ApiKey) -> Option<()> {
             let all = vec![all.with_group_id(group(SHARED))];
             let answer =
                 ask(client, 0, DescribeShareGroupOffsetsRequest::default().with_groups(all));
-            (answer.groups[0].error_code, 0)
+            (answer.groups[0].error_code, codes.described)
         }
         ApiKey::AlterShareGroupOffsets => {
             let settings =
                 ask(client, 1, shares::configuring(SHARED, &[("share.delivery.count.limit", "2")]));
             assert_eq!(settings.responses[0].error_code, GROUP_DENIED);
             let request = AlterShareGroupOffsetsRequest::default().with_group_id(group("new"));
-            (ask(client, 0, request).error_code, GROUP_DENIED)
+            (ask(client, 0, request).error_code, &[GROUP_DENIED])
         }
         ApiKey::DeleteShareGroupOffsets => {
             let request = DeleteShareGroupOffsetsRequest::default().with_group_id(group(SHARED));
-            (ask(client, 0, request).error_code, GROUP_DENIED)
+            (ask(client, 0, request).error_code, &[GROUP_DENIED])
         }
         _ => return None,
     };
-    assert_eq!(code, expected, "{key:?}");
+    assert!(expected.contains(&code), "{key:?}: {code}");
+    Some(())
+}
+
+/// Requests for the offsets and the members of groups.
+fn for_group_state(
+    scene: &Scene,
+    client: &mut Client,
+    key: ApiKey,
+    codes: GroupCodes,
+) -> Option<()> {
+    let (code, expected): (_, &[i16]) = match key {
+        ApiKey::OffsetCommit => {
+            (kafka::commit(client, RUNNING, Some(&scene.member), (TOPIC, 0)), codes.with_topic)
+        }
+        ApiKey::OffsetFetch => {
+            let all = OffsetFetchRequest::default().with_group_id(group(RUNNING)).with_topics(None);
+            assert!(ask(client, 5, all).topics.is_empty());
+            (kafka::position(client, RUNNING, TOPIC).unwrap_err(), codes.with_topic)
+        }
+        ApiKey::ConsumerGroupDescribe => {
+            let request = ConsumerGroupDescribeRequest::default();
+            let request = request.with_group_ids(vec![group(ASSIGNED)]);
+            (ask(client, 1, request).groups[0].error_code, codes.described)
+        }
+        ApiKey::DescribeGroups => {
+            let request = DescribeGroupsRequest::default().with_groups(vec![group(RUNNING)]);
+            (ask(client, 5, request).groups[0].error_code, codes.described)
+        }
+        _ => return None,
+    };
+    assert!(expected.contains(&code), "{key:?}: {code}");
     Some(())
 }
 
@@ -369,14 +415,6 @@ fn for_all(client: &mut Client, key: ApiKey) -> Option<()> {
             ask(client, 3, FindCoordinatorRequest::default().with_key(RUNNING.into())).error_code
         }
         ApiKey::ListGroups => ask(client, 4, ListGroupsRequest::default()).error_code,
-        ApiKey::ConsumerGroupDescribe => {
-            let request = ConsumerGroupDescribeRequest::default();
-            ask(client, 1, request.with_group_ids(vec![group(ASSIGNED)])).groups[0].error_code
-        }
-        ApiKey::DescribeGroups => {
-            let request = DescribeGroupsRequest::default().with_groups(vec![group(RUNNING)]);
-            ask(client, 5, request).groups[0].error_code
-        }
         ApiKey::DescribeCluster => ask(client, 0, DescribeClusterRequest::default()).error_code,
         _ => return None,
     };
@@ -386,16 +424,29 @@ fn for_all(client: &mut Client, key: ApiKey) -> Option<()> {
 
 #[test]
 fn on_the_kafka_port_it_achieves_nothing() {
+    try_every_kafka_request(
+        "nobody",
+        GroupCodes { with_topic: &[GROUP_DENIED, TOPIC_DENIED], described: &[GROUP_DENIED] },
+    );
+}
+
+#[test]
+fn a_rule_for_groups_alone_achieves_nothing_either() {
+    try_every_kafka_request("joiner", GroupCodes { with_topic: &[TOPIC_DENIED], described: &[0] });
+}
+
+fn try_every_kafka_request(name: &str, codes: GroupCodes) {
     let scene = Scene::new();
     let before = scene.state();
-    let client = &mut signed_in(&scene.issuer, &scene.node, "nobody");
+    let client = &mut signed_in(&scene.issuer, &scene.node, name);
     for offered in block_on(versions(client)).api_keys {
         let key = ApiKey::try_from(offered.api_key).unwrap();
         let tried = for_records(&scene, client, key)
             .or_else(|| for_topics(&scene, client, key))
-            .or_else(|| for_groups(&scene, client, key))
+            .or_else(|| for_groups(&scene, client, key, codes))
+            .or_else(|| for_group_state(&scene, client, key, codes))
             .or_else(|| super::kafka_rules::for_operators(client, key))
-            .or_else(|| for_shares(&scene, client, key))
+            .or_else(|| for_shares(&scene, client, key, codes))
             .or_else(|| for_users(client, key))
             .or_else(|| super::transactions::without_rules(client, key))
             .or_else(|| for_all(client, key));

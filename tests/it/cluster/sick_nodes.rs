@@ -197,7 +197,8 @@ fn a_node_that_cannot_apply_a_change_does_not_respond_with_the_old_state() {
         assert!(failure.advice.unwrap().starts_with("do not repeat it"));
 
         let rule = "p, shop, orders, produce";
-        let request = pb::ChangeAccessRequest { change: Some(Change::Add(rule.into())) };
+        let request =
+            pb::ChangeAccessRequest { change: Some(Change::Add(rule.into())), force: true };
         let error = block_on(cluster.admin(SICK).change_access(request)).unwrap_err();
         assert!(error.to_string().contains("access control was changed"), "{error}");
 

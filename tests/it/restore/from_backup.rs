@@ -75,7 +75,8 @@ fn among_backups_of_several_clusters_the_newest_is_taken_and_the_others_are_name
 #[test]
 fn a_released_backup_is_restored_whole_or_by_topic() {
     let backup = unpacked(FIXTURE);
-    let whole = restored(backup.path(), "");
+    // It has users and ACLs, and does not say whether its nodes enforced them.
+    let whole = restored(backup.path(), "--no-access-control");
     let node = whole.node(1);
     assert_eq!(ask(node, "consume orders --format %o%v%n"), "0a\n1b\n2c\n");
     assert_eq!(ask(node, "consume orders --group billing --format %v%n"), "c\n");
@@ -92,7 +93,7 @@ fn a_released_backup_is_restored_whole_or_by_topic() {
         node.partition(queue.as_str(), 0).start_offset().0 > 0
     });
 
-    let part = restored(backup.path(), "--topic orders --no-retention");
+    let part = restored(backup.path(), "--topic orders --no-retention --no-access-control");
     let node = part.node(1);
     assert!(ask(node, "topic describe orders --json").contains(r#""cleanup":"none""#));
     assert_eq!(ask(node, "consume orders --group billing --format %v%n"), "c\n");

@@ -207,7 +207,12 @@ fn the_store_gets_no_open_or_aborted_transaction() {
 
     let from = vec![node.rpc_addr().to_string()];
     let end = replica(&node).high_watermark();
-    let plan = MirrorPlan { from, topic: TopicName::new(TOPIC).unwrap(), token: Bearer::default() };
+    let plan = MirrorPlan {
+        from,
+        topic: TopicName::new(TOPIC).unwrap(),
+        token: Bearer::default(),
+        is_open: false,
+    };
     let home = tempfile::tempdir().unwrap();
     on_a_system(async {
         let surroundings = Surroundings { mirror: Some(plan), ..Surroundings::of(silent()) };

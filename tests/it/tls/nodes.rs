@@ -1,6 +1,7 @@
 // Nodes that authenticate each other.
 
-use super::{LoggedNode, Pki, options};
+use super::{LoggedNode, Pki, Port, issued, knock, options, replace};
+use crate::harness::binary::run;
 use bytes::Bytes;
 use duramen::log::batch::BatchBuilder;
 use duramen::testing::{Cluster, block_on};
@@ -9,6 +10,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{
     Client, ClientOptions, ClusterClient, ClusterOptions, Partitioning, ProducerOptions, Target,
 };
+use duramen_guards::tls::{Tls, TlsFiles};
 use duramen_model::{Record, Timestamp};
 use duramen_observe::Outcome;
 use duramen_sim::simulate;
@@ -160,4 +162,57 @@ fn a_member_keeps_its_certificate_if_the_new_one_is_that_of_another_node() {
     pki.put("n2", "node", &super::issued(&pki.node("n7"), "node"));
     block_on(logged.until_logged("it is not the certificate of the node n2", 0));
     assert_eq!(logged.count("certificates are in force"), 1);
+}
+
+#[test]
+fn a_list_at_one_node_holds_at_all_nodes_and_after_a_restore() {
+    let pki = Rc::new(Pki::new());
+    let mut cluster = cluster(&pki, 3);
+    let [ada, former] = ["ada", "former"].map(|name| pki.client(name));
+    let admits = |address, client: &std::path::Path| {
+        let config = pki.config(Some(&issued(client, "client")), Port::Http.protocol());
+        block_on(knock(Port::Http, address, config)).is_ok()
+    };
+    let address = cluster.node(3).http_addr();
+    assert!(admits(address, &former));
+    let first = cluster.node(1).settings().tls.dir.clone().unwrap();
+    pki.revoke(&former, &first);
+    cluster.until("the third node rejects it", |_| !admits(address, &former));
+    assert!(admits(address, &ada));
+
+    let root = tempfile::tempdir().unwrap();
+    let path = |name: &str| root.path().join(name).display().to_string();
+    let rpc = cluster.node(3).rpc_addr().to_string();
+    let tls = ada.display().to_string();
+    for line in [
+        &["backup", "create", &path("backups"), "--addr", &rpc, "--tls-dir", &tls][..],
+        &["restore", &path("backups"), "--data-dir", &path("new")],
+    ] {
+        let output = run(line, b"");
+        assert!(output.status.success(), "{output:?}");
+    }
+    let saved = std::fs::read(root.path().join("new/REVOKED")).unwrap();
+    assert_eq!(saved, std::fs::read(first.join("crl.pem")).unwrap());
+
+    cluster.stop_node(3);
+    cluster.restart(3);
+    assert!(!admits(cluster.node(3).http_addr(), &former));
+}
+
+#[test]
+fn a_list_that_its_ca_has_not_signed_is_neither_shared_nor_adopted() {
+    let pki = Pki::new();
+    let impostor = pki.impostor();
+    let owner = duramen_guards::tls::CertificateOwner::Client { name: "x".into() };
+    let victim = impostor.issue(&owner, super::now(), 1).unwrap().certificate;
+    let file = std::path::Path::new("victim.pem");
+    let (forged, _) = impostor.revoke(&[], &[(file, victim.as_bytes())], super::now()).unwrap();
+    let directory = pki.node("n1");
+    let tls = Tls::open(TlsFiles::in_dir(&directory, "node"), None).unwrap();
+    tls.set_shared_lists(&forged).unwrap();
+    tls.reload_node(true, super::now(), None).unwrap();
+    assert!(!tls.now().served().has_crl());
+    replace(&directory.join("crl.pem"), &forged);
+    let tls = Tls::open(TlsFiles::in_dir(&directory, "node"), None).unwrap();
+    assert_eq!(tls.now().lists_to_share(), []);
 }

@@ -83,7 +83,7 @@ fn codes_posing_as_a_node(
 /// `refusal`: what clients' methods answer, by gRPC and by HTTP.
 fn assert_a_stranger_achieves_nothing(pki: &Pki, node: &TestNode, refusal: (Code, &str)) {
     for (path, code) in codes_posing_as_a_node(pki, node, None, "/") {
-        let expected = if path.contains(".Peer/") { Code::PermissionDenied } else { refusal.0 };
+        let expected = if raw::is_for_nodes(&path) { Code::PermissionDenied } else { refusal.0 };
         assert_eq!(code, expected, "{path}");
     }
     for path in ["/v1/topics/log/records", "/metrics", "/observe/settings", "/ns"] {

@@ -1,7 +1,7 @@
 // A cluster that an earlier release created with three nodes grows to five.
 
 use super::storage::store;
-use super::{fixture, start_cluster_at};
+use super::{GOSSIP_KEY, fixture, start_cluster_at};
 use crate::cluster::five_nodes::{
     NAMESPACE, TOPIC, assert_services_work, command, until_five_voters,
 };
@@ -33,6 +33,7 @@ fn a_cluster_of_f550718c_that_grows_to_five_nodes_survives_the_loss_of_two() {
         let flags = ["--node-name", &name, "--gossip-addr", &gossip, "--join", &seed];
         let directory = fixture.path().join(format!("n{number}"));
         let mut program = serve(&directory, &flags);
+        program.env("DURAMEN_GOSSIP_KEY", GOSSIP_KEY);
         nodes.push(Binary::start_as(&directory, program.envs(variables).stderr(Stdio::null())));
     }
     command(&rpc, &format!("queue namespace create {NAMESPACE}")).unwrap();

@@ -24,5 +24,5 @@ fn a_node_can_be_killed_between_the_new_protocol_and_the_new_disk_format() {
     let node = Binary::start(&data_dir);
     assert_whole(&node, fixture.path());
     assert_eq!(protocols(&node).0, u64::from(PROTOCOL));
-    until_ok("the format is raised", || if format() == "4\n" { Ok(()) } else { Err(format()) });
+    until_ok("the format is raised", || if format() == "5\n" { Ok(()) } else { Err(format()) });
 }

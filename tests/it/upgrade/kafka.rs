@@ -80,7 +80,7 @@ fn opens_whole_and_loses_nothing(nodes: &[Binary], fixture: &Path) {
     assert_eq!(format(), "2\n", "the node can still go back");
     let finished = String::from_utf8(ask(node, &["cluster", "finish-upgrade", "--table"])).unwrap();
     assert!(finished.contains("duramen topic alter state --set cleanup=compact"), "{finished}");
-    until("older versions cannot open the directory", || format() == "4\n");
+    until("older versions cannot open the directory", || format() == "5\n");
     write_back(admin, &topics);
     admin.alter("state", SET, mirrored).unwrap();
     admin.alter("archive", SET, "cleanup.policy=delete").unwrap();

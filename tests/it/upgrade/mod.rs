@@ -1,6 +1,7 @@
 // Data of earlier releases opens completely. The fixtures hold data directories of those releases, and what their own
 // `consume` read there.
 
+mod finish;
 mod growth;
 mod interrupted;
 mod kafka;
@@ -25,6 +26,9 @@ const PLACES: [(&str, u32); 5] =
 /// The sample configuration of 0.5.0, which names every setting that any release had.
 const RELEASED_CONFIG: &str =
     concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/0.5.0/node.toml");
+
+/// The clusters get a key, because tests turn access control on.
+const GOSSIP_KEY: &str = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
 
 /// Returns the midnight after a fixture was written.
 fn day_after(fixture: &str) -> Timestamp {
@@ -226,6 +230,7 @@ fn start_cluster_at(
                 let name = format!("node-{n}");
                 let flags = ["--node-name", &name, "--gossip-addr", &own, "--join", first];
                 let mut command = serve(&directory, &flags);
+                command.env("DURAMEN_GOSSIP_KEY", GOSSIP_KEY);
                 command.envs(variables.iter().copied()).stderr(Stdio::null());
                 Binary::start_as(&directory, &mut command)
             })

@@ -70,7 +70,7 @@ fn assert_it_continues(nodes: &[Binary], fixture: &Path, protocol: u64) {
     let format = || std::fs::read_to_string(fixture.join("n0/VERSION")).unwrap();
     assert_eq!(format(), if protocol < 17 { "3\n" } else { "4\n" }, "the node can still go back");
     ask(node, &["cluster", "finish-upgrade"]);
-    until("0.4.0 cannot open the directory", || format() == "4\n");
+    until("0.5.0 cannot open the directory", || format() == "5\n");
     ask(node, &["produce", "users", "--key-separator", "=", "ada=3"]);
     ask(node, &["topic", "compact", "users"]);
     ask(node, &["produce", "ticks", "t4"]);
@@ -115,7 +115,9 @@ pub(super) fn restore_backup(fixture: &Path) -> Binary {
     let new = fixture.join("restored");
     let backup = backup.to_str().unwrap();
     let directory = new.to_str().unwrap();
-    for line in [&["backup", "verify", backup][..], &["restore", backup, "--data-dir", directory]] {
+    // The fixtures had access control off, but the older ones cannot prove that.
+    let restore = ["restore", backup, "--data-dir", directory, "--no-access-control"];
+    for line in [&["backup", "verify", backup][..], &restore] {
         let output = run(line, b"");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }

@@ -117,7 +117,7 @@ async fn start_secure_cluster(cluster: &Cluster) {
     cluster.until_whole().await;
     let change = Some(pb::change_access_request::Change::Add(rights::APPLICATION_RULE.into()));
     let mut admin = connect(ISOLATED, client_options()).await.unwrap().admin();
-    admin.change_access(pb::ChangeAccessRequest { change }).await.unwrap();
+    admin.change_access(pb::ChangeAccessRequest { change, force: true }).await.unwrap();
     assert!(is_served().await);
 }
 

@@ -7,7 +7,8 @@ use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_api::control::ControlError;
 use duramen_frontends::kafka::admin::{Code, KafkaError, KafkaSession, OK, code_and_text};
 use duramen_metadata::access::{
-    ANYONE, AclResourceType, Effect, KafkaAcl, Named, Operation, Policy, Rule,
+    ANYONE, AclResourceType, Effect, KAFKA_PRINCIPAL_PREFIX, KafkaAcl, Named, Operation, Policy,
+    Rule, read_subject,
 };
 use duramen_metadata::cluster::{AccessChange, Command, RejectionKind};
 use kafka_protocol::messages::create_acls_request::AclCreation;
@@ -35,7 +36,6 @@ const PREFIXED: i8 = 4;
 const DENY: i8 = 2;
 const ALLOW: i8 = 3;
 const CLUSTER_NAME: &str = "kafka-cluster";
-const USER: &str = "User:";
 /// The maximum number of attempts to delete ACLs. A deletion is retried if another client has concurrently deleted some
 /// of the same ACLs.
 const TRIES_MAX: usize = 3;
@@ -79,13 +79,11 @@ fn acl_from_creation(creation: &AclCreation) -> Result<Rule, KafkaError> {
     if &*creation.host != ANYONE {
         return Err(invalid("ACLs cannot depend on the client's address: use the host *"));
     }
-    let subject = creation.principal.strip_prefix(USER);
-    let subject = subject.ok_or_else(|| invalid("write the principal as User:NAME"))?;
-    if subject.starts_with("CN=") {
-        return Err(invalid(
-            "a certificate's principal is a plain name: write User:NAME without CN=",
-        ));
+    if !creation.principal.starts_with(KAFKA_PRINCIPAL_PREFIX) {
+        return Err(invalid("write the principal as User:NAME"));
     }
+    let subject = read_subject(&creation.principal);
+    let subject = subject.map_err(|error| (Code::InvalidRequest, error.to_string()))?;
     let name = &*creation.resource_name;
     let pattern = match (resource, creation.resource_pattern_type) {
         (AclResourceType::Cluster, LITERAL) if name == CLUSTER_NAME => ANYONE.to_owned(),
@@ -119,7 +117,7 @@ fn binding_of(rule: &Rule) -> Option<Binding> {
         .with_resource_type(resource_type_code(resource))
         .with_resource_name(name.to_owned().into())
         .with_pattern_type(pattern_type)
-        .with_principal(format!("{USER}{}", rule.subject).into())
+        .with_principal(format!("{KAFKA_PRINCIPAL_PREFIX}{}", rule.subject).into())
         .with_host(ANYONE.into())
         .with_operation(operation as i8)
         .with_permission_type(if rule.effect == Effect::Allow { ALLOW } else { DENY });

@@ -128,7 +128,7 @@ async fn alter(
     if kind != TOPIC {
         return Err((Code::InvalidRequest, "only topics, groups and nodes have settings".into()));
     }
-    let topic: TopicName = check_may_change(session, Action::Alter, name)?;
+    let topic: TopicName = check_may_change(session, Action::AlterConfigs, name)?;
     until_current(session).await?;
     let settings = with_configs(session, name, |configs| configs.alter(edits, is_whole))??;
     if is_trial {

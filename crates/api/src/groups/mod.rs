@@ -199,8 +199,8 @@ pub trait GroupClientPermissions: Send + Sync + fmt::Debug {
         Ok(())
     }
 
-    /// Returns whether an ACL explicitly lets the client join this group. Returns `false` for a group that no ACL
-    /// names, although such a group is open to all clients.
+    /// Returns whether an ACL explicitly lets the client join this group. Returns `false` for a group that is open
+    /// to all clients.
     fn is_granted_group(&self, _group: &str) -> bool {
         false
     }

@@ -1,34 +1,25 @@
 //! `duramen cluster`: the subcommands that set up, inspect, upgrade and recover a cluster.
 //!
-//! Start at `run`. This file implements `status` and `finish-upgrade`; the others have their own modules.
+//! Start at `run`. This file implements `status`; the others have their own modules.
 
+mod finish_upgrade;
 mod health;
 mod init;
 mod recover;
 
 pub use health::health_as_json;
 
-use crate::support::admin::{ClusterCommonArgs, admin_failure};
+use crate::support::admin::ClusterCommonArgs;
 use crate::support::names::NodeNamesById;
-use crate::support::stdout;
 use crate::support::table::{align, dash};
-use crate::topic::{as_table as topics_table, compact_note};
+use crate::topic::as_table as topics_table;
 use crate::{Failure, block_on};
 use clap::{Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1::{
-    ClusterStatus, ClusterStatusRequest, FinishUpgradeRequest, ListTopicsRequest,
-    ListTopicsResponse, NodeStatus,
+    ClusterStatus, ClusterStatusRequest, ListTopicsResponse, NodeStatus,
 };
-use duramen_model::PROTOCOL;
-use futures_util::future::join_all;
 use health::{ClusterHealthArgs, ClusterHealthSummary};
 use std::fmt::Write;
-use std::time::Duration;
-use tokio::time::timeout;
-use tonic::Code;
-
-/// The timeout for each member when a command queries the rest of the cluster after the first node.
-const MEMBER_REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Arguments of `duramen cluster`.
 #[derive(Debug, Args)]
@@ -52,9 +43,9 @@ enum ClusterCommand {
     Health(ClusterHealthArgs),
     /// Finish an upgrade: switch to the new version's protocol, once all nodes run that version.
     ///
-    /// Until then, each node can be rolled back to its previous version. The upgrade finishes automatically one day
-    /// after the last node was upgraded.
-    FinishUpgrade(ClusterStatusArgs),
+    /// Until then, each node can be rolled back to its previous version. If the new version's rules would lock clients
+    /// out, the command changes nothing, and prints the commands that prepare for them.
+    FinishUpgrade(finish_upgrade::FinishUpgradeArgs),
     /// Give up lost nodes, and bring back the partitions that have no majority without them.
     ///
     /// Each partition continues from its best surviving replica, so the latest acknowledged records may be lost. The
@@ -77,23 +68,7 @@ pub fn run(args: ClusterArgs) -> Result<(), Failure> {
         }
         ClusterCommand::Health(health) => block_on(health.run()),
         ClusterCommand::Recover(recover) => block_on(recover.run()),
-        ClusterCommand::FinishUpgrade(ClusterStatusArgs { common }) => {
-            let request = FinishUpgradeRequest {};
-            let done =
-                common.request_blocking(async |admin| admin.finish_upgrade(request).await)?;
-            if done.protocol < PROTOCOL {
-                block_on(check_none_is_newer(&common))?;
-            }
-            common.output_format.print(&done, |done| {
-                format!("the cluster now uses protocol {}\n", done.protocol)
-            })?;
-            if common.output_format.is_json() {
-                return Ok(());
-            }
-            let listed = common
-                .request_blocking(async |admin| admin.list_topics(ListTopicsRequest {}).await)?;
-            stdout::write_text(&listed.topics.iter().filter_map(compact_note).collect::<String>())
-        }
+        ClusterCommand::FinishUpgrade(finish) => finish_upgrade::run(finish),
     }
 }
 
@@ -101,32 +76,6 @@ pub fn run(args: ClusterArgs) -> Result<(), Failure> {
 async fn status_of(common: &ClusterCommonArgs) -> Result<ClusterStatus, Failure> {
     let request = ClusterStatusRequest {};
     common.request_admin(async |admin| admin.cluster_status(request).await).await
-}
-
-/// Fails if any member refuses to finish the upgrade.
-///
-/// One node's response is not enough. A node that still runs the older release knows no newer protocol, so it reports
-/// the upgrade as finished. Only an upgraded member refuses, and names the nodes that still need upgrading. This
-/// function therefore repeats the request on every member.
-async fn check_none_is_newer(common: &ClusterCommonArgs) -> Result<(), Failure> {
-    // If the members cannot be listed, accept the first node's response.
-    let Ok(status) = status_of(common).await else { return Ok(()) };
-    let objection = async |node: &NodeStatus| {
-        let mut admin = common.cluster.connect_to(&node.rpc_addr).await.ok()?.admin();
-        let member_status = admin.cluster_status(ClusterStatusRequest {}).await.ok()?;
-        if member_status.cluster_id != status.cluster_id {
-            return None;
-        }
-        let error = admin.finish_upgrade(FinishUpgradeRequest {}).await.err()?;
-        (error.code() == Some(Code::FailedPrecondition)).then_some(error)
-    };
-    let members = status.nodes.iter().filter(|node| node.state != "removed");
-    let responses =
-        join_all(members.map(|node| timeout(MEMBER_REQUEST_TIMEOUT, objection(node)))).await;
-    responses
-        .into_iter()
-        .find_map(|response| response.ok()?)
-        .map_or(Ok(()), |error| Err(admin_failure(error)))
 }
 
 pub(crate) fn as_text(status: &ClusterStatus) -> String {

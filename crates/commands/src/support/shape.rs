@@ -25,6 +25,12 @@ impl OutputFormatArgs {
         self.json || !self.table && !std::io::stdout().is_terminal()
     }
 
+    /// Returns the format for output that is meant to be redirected as text, such as a script.
+    #[must_use]
+    pub fn text_by_default(self) -> Self {
+        Self { table: !self.json, ..self }
+    }
+
     /// Prints a response as JSON, or as the text that `as_text` returns.
     pub fn print<T: Serialize>(
         self,

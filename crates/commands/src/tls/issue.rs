@@ -195,7 +195,7 @@ pub(super) fn revoke(args: &RevokeArgs) -> Result<(), Failure> {
         replace(list, pem.as_bytes())?;
         text += &format!("updated: {}\n", list.display());
     }
-    text += "copy it to the --tls-dir of every node; a running node uses it within two seconds\n";
+    text += "copy it to the --tls-dir of the nodes; a running node uses it within two seconds, and shares it with the others\n";
     stdout::write_text(&text)
 }
 

@@ -294,6 +294,7 @@ impl ClusterView {
             )
         }));
         status.notes.extend(self.recovery_note(&catalogue, &snapshot).map(String::from));
+        status.notes.extend(unmatchable_subjects_note(&catalogue));
         status.notes.extend(blocked_placement_notes(&catalogue, snapshot));
         let all = self.control.catalogue_with_restoring();
         status
@@ -335,6 +336,19 @@ impl ClusterView {
             progress: if is_leaving { describe_handover(catalogue, id) } else { String::new() },
         }
     }
+}
+
+/// Names the subjects of stored ACLs that match no client, because a deny ACL among them protects nothing.
+fn unmatchable_subjects_note(catalogue: &Catalogue) -> Option<String> {
+    let subjects = catalogue.access.policy.unmatchable_subjects();
+    let subjects: Vec<_> = subjects.into_iter().map(String::from).collect();
+    (!subjects.is_empty()).then(|| {
+        format!(
+            "the ACLs for {} match no client: replace them with ACLs for plain names; `duramen acl \
+             list` shows them",
+            join_names(&subjects)
+        )
+    })
 }
 
 /// Describes the partitions whose replicas cannot be added or removed now, with one note for each reason.

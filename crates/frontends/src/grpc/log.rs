@@ -231,6 +231,7 @@ impl pb::log_server::Log for DuramenLogService {
             incomplete: !is_current,
             node: node.map_or(0, |node| node.0),
             fitness,
+            access_control: Some(auth.is_access_control_on()),
             ..metadata(view, &requested_topics)
         }))
     }

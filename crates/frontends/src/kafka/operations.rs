@@ -61,7 +61,7 @@ impl KafkaSession {
             (Operation::Create, may_change(Action::Create)),
             (Operation::Delete, may_change(Action::Delete)),
             (Operation::Alter, may_change(Action::Alter)),
-            (Operation::AlterConfigs, may_change(Action::Alter)),
+            (Operation::AlterConfigs, may_change(Action::AlterConfigs)),
             (Operation::Describe, self.auth.may_see_topic(topic) == Ok(true)),
             (Operation::DescribeConfigs, may(Action::Describe)),
         ])

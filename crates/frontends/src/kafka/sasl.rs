@@ -269,8 +269,8 @@ impl KafkaSession {
         }
         let is_renewable = mechanism == SaslMechanism::OauthBearer;
         let lifetime = if is_renewable { auth.token_lifetime() } else { None };
-        self.permissions = auth.cached_permissions(false);
-        self.auth = auth;
+        self.auth = auth.signing_in_again();
+        self.permissions = self.auth.cached_permissions(false);
         Ok(SaslServerMessage { message, lifetime })
     }
 

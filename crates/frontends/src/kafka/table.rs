@@ -182,9 +182,9 @@ apis! {
         => Sequential(admin::dispatch_admin);
     DescribeConfigs "describe_configs" (1, 4), 4, Authenticated
         => Sequential(admin::dispatch_admin);
-    AlterConfigs "alter_configs" (0, 2), 2, Topic(Action::Alter)
+    AlterConfigs "alter_configs" (0, 2), 2, Topic(Action::AlterConfigs)
         => Sequential(admin::dispatch_admin);
-    IncrementalAlterConfigs "incremental_alter_configs" (0, 1), 1, Topic(Action::Alter)
+    IncrementalAlterConfigs "incremental_alter_configs" (0, 1), 1, Topic(Action::AlterConfigs)
         => Sequential(admin::dispatch_admin);
     DescribeProducers "describe_producers" (0, 0), 0, Topic(Action::Consume)
         => typed!(super::producers::describe);

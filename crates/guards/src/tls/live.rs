@@ -5,8 +5,11 @@ use super::authority::list_as_pem;
 use super::credentials::{ClientTls, Credentials, Side, unix_time};
 use super::describe::{Described, ExpiredAuthority};
 use super::files::{TlsError, TlsFiles};
-use super::node_files::{NodeFiles, PeerIdentity, TlsReloadOutcome, WatchedFileStamps, lost_list};
+use super::node_files::{
+    KeptLists, NodeFiles, PeerIdentity, TlsReloadOutcome, WatchedFileStamps, lost_list,
+};
 use super::reason::in_words;
+use super::revocation::{self, Crl, SharedList};
 use arc_swap::ArcSwap;
 use duramen_model::Timestamp;
 use parking_lot::Mutex;
@@ -16,7 +19,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, ServerConfig};
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -135,6 +138,11 @@ impl Generation {
         self.inbound.crls().iter().map(|crl| list_as_pem(crl)).collect()
     }
 
+    /// Returns the active revocation lists that other nodes can use, newest first.
+    pub fn lists_to_share(&self) -> Vec<SharedList> {
+        revocation::to_share(&self.inbound)
+    }
+
     fn is_same_as(&self, other: &Self) -> bool {
         self.serves_as(other)
             && self.dialed().has_same_certificates(other.dialed())
@@ -174,6 +182,8 @@ pub struct Tls {
     files: NodeFiles,
     /// The files' metadata at the last load attempt, even if that failed.
     last_stamps: Mutex<WatchedFileStamps>,
+    /// The revocation lists that the cluster's nodes share.
+    shared_lists: Mutex<Vec<Crl>>,
     current: watch::Sender<Arc<Generation>>,
     client: Arc<ArcSwap<ClientConfig>>,
 }
@@ -198,7 +208,13 @@ impl Tls {
         let generation = Arc::new(files.load()?);
         let client = Arc::new(ArcSwap::new(Arc::clone(&generation.client)));
         let (now, _) = watch::channel(generation);
-        Ok(Arc::new(Self { files, last_stamps: Mutex::new(stamps), current: now, client }))
+        Ok(Arc::new(Self {
+            files,
+            last_stamps: Mutex::new(stamps),
+            shared_lists: Mutex::default(),
+            current: now,
+            client,
+        }))
     }
 
     /// Returns the current credentials.
@@ -313,11 +329,23 @@ impl Tls {
         }
         *seen = stamps;
         let before = self.now();
-        let TlsReloadOutcome { generation, problem } = self.files.update(&before, now, peers);
+        let kept = KeptLists { in_force: &before, shared: &self.shared_lists.lock() };
+        let TlsReloadOutcome { generation, problem } = self.files.update(kept, now, peers);
         if let Some(generation) = generation.filter(|new| !new.is_same_as(&before)) {
             self.install(generation);
         }
         problem.map_or(Ok(Reloaded::Changed), Err)
+    }
+
+    /// Sets the revocation lists that the cluster's nodes share. From the next forced [`Tls::reload_node`] on, they count
+    /// like those in the files.
+    ///
+    /// # Errors
+    /// The text does not hold revocation lists.
+    pub fn set_shared_lists(&self, pem: &str) -> Result<(), TlsError> {
+        *self.shared_lists.lock() =
+            revocation::parse((Path::new("the cluster's lists"), pem.as_bytes()))?;
+        Ok(())
     }
 
     fn install(&self, generation: Generation) {

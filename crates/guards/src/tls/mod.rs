@@ -34,3 +34,4 @@ pub use identity::{Identity, IdentityError};
 pub use live::{Faults, Generation, Reloaded, Tls};
 pub use node_files::{NodeFiles, PeerIdentity};
 pub use reason::{failed_handshake, in_words, is_final, is_told_by_other};
+pub use revocation::SharedList;

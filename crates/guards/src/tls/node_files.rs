@@ -45,6 +45,17 @@ enum TlsReloadScope {
     Everything,
     CasAndLists,
     Lists,
+    /// Shared lists are adopted even while the files cannot be read.
+    Nothing,
+}
+
+/// The revocation lists that a reload keeps, whatever the files hold.
+#[derive(Clone, Copy)]
+pub(super) struct KeptLists<'k> {
+    /// The credentials with the lists in force.
+    pub in_force: &'k Generation,
+    /// The lists that the cluster's nodes share.
+    pub shared: &'k [Crl],
 }
 
 /// The outcome of reloading the TLS files after they have changed.
@@ -97,7 +108,7 @@ impl NodeFiles {
     ) -> Result<Credentials, TlsError> {
         let Some(file) = self.saved_crl.as_deref() else { return Ok(credentials) };
         let restored = revocation::read_optional(Some(file)).and_then(|saved| {
-            let lost = revocation::not_superseded(&saved, credentials.crls());
+            let lost = revocation::to_adopt(&saved, &credentials);
             with_more_lists(files, credentials, lost)
         });
         restored.map_err(|error| match error {
@@ -114,18 +125,20 @@ impl NodeFiles {
     /// name and host by which other nodes know this node, and is `None` if there are no other nodes.
     pub(super) fn update(
         &self,
-        in_force: &Generation,
+        kept: KeptLists<'_>,
         now: Timestamp,
         peers: Option<&PeerIdentity>,
     ) -> TlsReloadOutcome {
-        let lists_only = self.reread(in_force, TlsReloadScope::Lists).ok();
+        let in_force = kept.in_force;
+        let lists_only = self.reread(kept, TlsReloadScope::Lists);
+        let lists_only = lists_only.or_else(|_| self.reread(kept, TlsReloadScope::Nothing)).ok();
         let lists_only = lists_only.map(|(generation, _)| generation);
         // Find the checks that already fail with the old files, for example because the old certificate was revoked.
         // Failing the same check is no reason to reject the new files.
         let failing =
             self.peer_rejection_reasons(lists_only.as_ref().unwrap_or(in_force), now, peers);
         let attempt = |scope| -> Result<(Generation, Option<TlsError>), TlsError> {
-            let (generation, problem) = self.reread(in_force, scope)?;
+            let (generation, problem) = self.reread(kept, scope)?;
             let objections =
                 self.peer_rejection_reasons(&generation, now, peers).into_iter().zip(&failing);
             let mut new_objections = objections.filter(|(_, before)| before.is_none());
@@ -148,12 +161,12 @@ impl NodeFiles {
     /// error to report is returned along with the new credentials.
     fn reread(
         &self,
-        in_force: &Generation,
+        KeptLists { in_force, shared }: KeptLists<'_>,
         scope: TlsReloadScope,
     ) -> Result<(Generation, Option<TlsError>), TlsError> {
-        let (served, problem) = self.reread_one(&self.served, in_force.served(), scope)?;
+        let (served, problem) = self.reread_one(&self.served, in_force.served(), shared, scope)?;
         let dialed = match &self.dialed {
-            Some(files) => Some(self.reread_one(files, in_force.dialed(), scope)?.0),
+            Some(files) => Some(self.reread_one(files, in_force.dialed(), shared, scope)?.0),
             None => None,
         };
         Ok((Generation::new(served, dialed, self)?, problem))
@@ -163,6 +176,7 @@ impl NodeFiles {
         &self,
         files: &TlsFiles,
         in_force: &Credentials,
+        shared: &[Crl],
         scope: TlsReloadScope,
     ) -> Result<(Credentials, Option<TlsError>), TlsError> {
         let with_cas = |authorities| -> Result<Credentials, TlsError> {
@@ -174,7 +188,13 @@ impl NodeFiles {
             TlsReloadScope::Everything => self.load_one(files)?,
             TlsReloadScope::CasAndLists => with_cas(certificates_in(&files.ca)?)?,
             TlsReloadScope::Lists => with_cas(in_force.authorities().to_vec())?,
+            TlsReloadScope::Nothing => {
+                let crls = in_force.crls().to_vec();
+                in_force.with_trust(files, in_force.authorities().to_vec(), crls)?
+            }
         };
+        let adopted = revocation::to_adopt(shared, &read);
+        let read = with_more_lists(files, read, adopted)?;
         keep_lists_in_force(files, read, in_force, self.saved_crl.as_deref())
     }
 

@@ -1,9 +1,12 @@
 //! Handles sets of certificate revocation lists (CRLs). A CRL is matched to its CA by issuer name. If a CA has several
 //! CRLs, the one with the highest CRL number applies.
 
-use super::credentials::parse_pem_sections;
+use super::authority::list_as_pem;
+use super::credentials::{Credentials, parse_pem_sections};
 use super::describe::{describe, revoked_in};
 use super::files::{TlsError, read_if_present};
+use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
+use ring::digest::{SHA256, digest};
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -11,6 +14,51 @@ use std::path::Path;
 
 /// A certificate revocation list.
 pub(super) type Crl = CertificateRevocationListDer<'static>;
+
+/// A revocation list in the form in which nodes share it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SharedList {
+    /// The name of the list's CA. It is followed by a hash of the CA's key if that is known, because a new CA can have the
+    /// name of an old one.
+    pub authority: String,
+    /// The CRL number.
+    pub number: u128,
+    /// The list as PEM text.
+    pub pem: String,
+}
+
+/// Returns a text that identifies the CA of a list. Returns `None` if `credentials` know a CA of that name, and it has not
+/// signed the list. Such a list would make a verifier reject all of that CA's certificates.
+pub(super) fn authority_of(crl: &Crl, credentials: &Credentials) -> Option<String> {
+    let (_, list) = x509_parser::parse_x509_crl(crl).ok()?;
+    let known = credentials.authorities().iter().chain(&credentials.chain()[1..]);
+    let known = known.filter_map(|ca| Some(x509_parser::parse_x509_certificate(ca).ok()?.1));
+    let namesakes: Vec<_> =
+        known.filter(|ca| ca.subject().as_raw() == list.issuer().as_raw()).collect();
+    if namesakes.is_empty() {
+        // The list may be that of an intermediate CA, which only clients present.
+        return Some(list.issuer().to_string());
+    }
+    let signer = namesakes.iter().find(|ca| list.verify_signature(ca.public_key()).is_ok())?;
+    let key = BASE64_STANDARD_NO_PAD.encode(digest(&SHA256, signer.public_key().raw));
+    Some(format!("{} {key}", list.issuer()))
+}
+
+/// Returns the lists of `credentials` that other nodes can use, newest first.
+pub(super) fn to_share(credentials: &Credentials) -> Vec<SharedList> {
+    let shared = credentials.crls().iter().filter_map(|crl| {
+        let authority = authority_of(crl, credentials)?;
+        Some(SharedList { authority, number: number(crl), pem: list_as_pem(crl) })
+    });
+    shared.collect()
+}
+
+/// Returns those of the `offered` lists that `credentials` can use, and that are newer than their own.
+pub(super) fn to_adopt(offered: &[Crl], credentials: &Credentials) -> Vec<Crl> {
+    let mut newer = not_superseded(offered, credentials.crls());
+    newer.retain(|crl| authority_of(crl, credentials).is_some());
+    newer
+}
 
 /// Parses the certificate revocation lists in a PEM file, and returns them newest first.
 pub(super) fn parse(file: (&Path, &[u8])) -> Result<Vec<Crl>, TlsError> {

@@ -10,16 +10,15 @@ use super::policy::{
     ANYONE, Effect, Policy, PolicyError, Rule, is_field, is_object, sanitize_name,
 };
 use duramen_model::AUDIT_TOPIC;
-use std::collections::BTreeSet;
 
 /// The ACL object (the resource pattern) that matches every topic. Unlike `*`, it does not cover the cluster.
 pub(super) const ALL_TOPICS: &str = "topic:*";
 /// The ACL object (the resource pattern) that matches the cluster but no topic.
 pub(super) const CLUSTER: &str = "cluster:*";
 /// The maximum length of a group name or a transactional id in an ACL.
-const NAME_BYTES_MAX: usize = 255;
+pub(super) const NAME_BYTES_MAX: usize = 255;
 
-/// A kind of resource whose names are open by default: every client may use a name until an ACL matches that name.
+/// A kind of resource whose names clients choose freely. Only Kafka ACLs and `admin` grant access to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Named {
     /// A consumer group.
@@ -58,7 +57,7 @@ impl AclResourceType {
     pub const ALL: [Self; 4] =
         [Self::Topic, Self::Named(Named::Group), Self::Cluster, Self::Named(Named::Transaction)];
 
-    fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         match self {
             Self::Topic => "topic",
             Self::Cluster => "cluster",
@@ -154,17 +153,18 @@ impl<'r> KafkaAcl<'r> {
     /// Returns the actions that the operation directly grants, or `None` if the resource has no such operation.
     fn own_actions(&self) -> Option<&'static [Action]> {
         use AclResourceType::{Cluster, Topic};
-        use Action::{Admin, Alter, Consume, Create, Delete, Describe, Produce};
+        use Action::{Admin, Alter, AlterConfigs, Consume, Create, Delete, Describe, Produce};
         use Named::{Group, Transaction};
         use Operation as Op;
         Some(match (self.resource, self.operation) {
             (_, Op::Describe) | (Topic | Cluster, Op::DescribeConfigs) => &[Describe],
-            (Topic, Op::All) => &[Produce, Consume, Create, Alter, Delete, Describe],
+            (Topic, Op::All) => &[Produce, Consume, Create, Alter, AlterConfigs, Delete, Describe],
             (Topic | AclResourceType::Named(Group), Op::Read) => &[Consume],
             (Topic | AclResourceType::Named(Transaction), Op::Write) => &[Produce],
             (Topic | Cluster, Op::Create) => &[Create],
             (Topic | AclResourceType::Named(Group), Op::Delete) => &[Delete],
-            (Topic, Op::Alter | Op::AlterConfigs) => &[Alter],
+            (Topic, Op::Alter) => &[Alter],
+            (Topic, Op::AlterConfigs) => &[AlterConfigs],
             (Cluster, Op::All) => &[Admin, Create, Describe],
             (Cluster, Op::Alter) => &[Admin],
             (AclResourceType::Named(Group), Op::All) => &[Consume, Delete, Describe],
@@ -267,6 +267,14 @@ impl Rule {
         };
         rule.check().map(|()| rule)
     }
+
+    /// Returns the object and the action as a policy's text has them.
+    pub fn object_and_action(&self) -> (String, String) {
+        match KafkaAcl::of(self).map(|acl| acl.fields()) {
+            Some((object, operation)) => (object, operation.into()),
+            None => (self.object.clone(), self.action.to_string()),
+        }
+    }
 }
 
 impl Policy {
@@ -275,47 +283,25 @@ impl Policy {
         self.rules.iter().any(|rule| KafkaAcl::of(rule).is_some())
     }
 
-    /// Returns a warning if `earlier` restricts groups or transactional ids that this policy leaves open to all clients.
-    pub fn opened_names_warning(&self, earlier: &Self) -> Option<String> {
-        Self::opened_patterns_warning(&earlier.reserved_patterns(), &self.reserved_patterns())
-    }
-
-    /// Like [`Self::opened_names_warning`], for the [`Self::reserved_patterns`] of two policies.
-    pub fn opened_patterns_warning(
-        before: &BTreeSet<String>,
-        kept: &BTreeSet<String>,
-    ) -> Option<String> {
-        let is_covered = |pattern: &str| {
-            let prefixes = (0..=pattern.len()).filter_map(|end| pattern.get(..end));
-            prefixes.map(|prefix| format!("{prefix}{ANYONE}")).any(|wider| kept.contains(&wider))
+    /// Returns the ACLs that apply to a request on a group or a transactional id. If there are none of their own, those
+    /// for `admin` apply.
+    pub fn speaking_on_named(
+        &self,
+        subject: &str,
+        action: Action,
+        named: Named,
+        name: &str,
+    ) -> Vec<&Rule> {
+        let names = self.names_of(subject);
+        let applies = |rule: &&Rule| {
+            let is_about = |acl: KafkaAcl<'_>| {
+                acl.resource == AclResourceType::Named(named)
+                    && matches(acl.pattern, name)
+                    && acl.actions(rule.effect).any(|own| own == action)
+            };
+            names.contains(rule.subject.as_str()) && KafkaAcl::of(rule).is_some_and(is_about)
         };
-        let mut opened = before.difference(kept).filter(|pattern| !is_covered(pattern));
-        let first = opened.next()?;
-        let others = match opened.count() {
-            0 => String::new(),
-            count => format!(" (and {count} more)"),
-        };
-        Some(format!(
-            "the last ACL that restricted {first}{others} is gone; without an ACL, every client \
-             may use a group, or a transactional id that no other client owns; to restrict it \
-             again, grant it to someone: `duramen acl add NAME '{first}' All`"
-        ))
-    }
-
-    /// Returns the objects of the allow ACLs for groups and transactional ids, such as `group:shop-*`.
-    pub fn reserved_patterns(&self) -> BTreeSet<String> {
-        let allowing = self.rules.iter().filter(|rule| rule.effect == Effect::Allow);
-        let acls = allowing.filter_map(KafkaAcl::of);
-        acls.filter(|acl| matches!(acl.resource, AclResourceType::Named(_)))
-            .map(|acl| format!("{}:{}", acl.resource.name(), acl.pattern))
-            .collect()
-    }
-
-    /// Returns the ACLs that match a group or a transactional id, for any subject.
-    pub fn naming(&self, named: Named, name: &str) -> Vec<&Rule> {
-        let names = |acl: KafkaAcl<'_>| {
-            acl.resource == AclResourceType::Named(named) && matches(acl.pattern, name)
-        };
-        self.rules.iter().filter(|rule| KafkaAcl::of(rule).is_some_and(names)).collect()
+        let own: Vec<_> = self.rules.iter().filter(applies).collect();
+        if own.is_empty() { self.speaking(subject, Action::Admin, ANYONE) } else { own }
     }
 }

@@ -14,8 +14,11 @@ pub enum Action {
     Consume,
     /// Create a topic.
     Create,
-    /// Change a topic.
+    /// Change a topic, apart from its settings.
     Alter,
+    /// Change a topic's settings. Only Kafka's ACLs tell this from [`Action::Alter`]; the action `alter` grants both.
+    #[serde(skip)]
+    AlterConfigs,
     /// Delete a topic.
     Delete,
     /// See a topic, or the composition of the cluster.
@@ -29,7 +32,7 @@ pub enum Action {
 }
 
 impl Action {
-    /// All actions.
+    /// All actions that a policy can name.
     pub const ALL: [Self; 9] = [
         Self::Produce,
         Self::Consume,
@@ -41,6 +44,13 @@ impl Action {
         Self::Admin,
         Self::Peer,
     ];
+
+    /// Returns the actions that a change of a topic needs. Its shape is its partitions and its replication factor. A
+    /// request that changes nothing counts as one for the settings.
+    pub fn alterations(alters_shape: bool, alters_settings: bool) -> impl Iterator<Item = Self> {
+        let settings = (alters_settings || !alters_shape).then_some(Self::AlterConfigs);
+        alters_shape.then_some(Self::Alter).into_iter().chain(settings)
+    }
 
     /// Returns whether the action applies to topics. The other actions apply to the node or the cluster, and their
     /// object in an ACL is `*`.
@@ -54,7 +64,7 @@ impl Action {
             Self::Produce => "produce",
             Self::Consume => "consume",
             Self::Create => "create",
-            Self::Alter => "alter",
+            Self::Alter | Self::AlterConfigs => "alter",
             Self::Delete => "delete",
             Self::Describe => "describe",
             Self::Observe => "observe",
@@ -90,11 +100,19 @@ pub enum Actions {
 }
 
 impl Actions {
+    /// Returns the actions that these cover.
+    pub(super) fn each(self) -> impl Iterator<Item = Action> {
+        let all = Action::ALL.into_iter().chain([Action::AlterConfigs]);
+        all.filter(move |action| self.cover(*action))
+    }
+
     /// Returns whether these actions include `action`.
     pub fn cover(self, action: Action) -> bool {
         match self {
             Self::All => action != Action::Peer,
-            Self::One(one) => one == action,
+            Self::One(one) => {
+                one == action || (one, action) == (Action::Alter, Action::AlterConfigs)
+            }
         }
     }
 }

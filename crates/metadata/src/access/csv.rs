@@ -2,6 +2,7 @@
 //! does not understand, whereas here one invalid line invalidates the whole text.
 
 use super::policy::{Effect, Membership, Policy, PolicyError, RULES_MAX, Rule};
+use super::subject::read_subject;
 use duramen_model::lines_of;
 use std::str::FromStr;
 
@@ -97,14 +98,32 @@ fn quoted(mut text: &str) -> Option<(String, &str)> {
     }
 }
 
+/// Parses the text of a policy that may have been stored, and takes its subjects literally.
 impl FromStr for Policy {
     type Err = PolicyError;
 
     fn from_str(text: &str) -> Result<Self, PolicyError> {
+        Self::read(text, false)
+    }
+}
+
+impl Policy {
+    /// Parses the text of ACLs that are to be stored. Subjects may have Kafka's prefix `User:`.
+    ///
+    /// # Errors
+    /// Fails with the line's number if a line is invalid, or could never apply to a request.
+    pub fn read_new(text: &str) -> Result<Self, PolicyError> {
+        Self::read(text, true)
+    }
+
+    fn read(text: &str, is_new: bool) -> Result<Self, PolicyError> {
         let mut policy = Self::default();
         for (line, fields) in lines(text)? {
             let line_error = |what: &str| PolicyError(format!("line {line}: {what}"));
-            let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
+            let mut fields: Vec<&str> = fields.iter().map(String::as_str).collect();
+            if is_new && let Some(subject) = fields.get_mut(1) {
+                *subject = read_subject(subject).map_err(|error| line_error(&error.0))?;
+            }
             match fields.as_slice() {
                 ["p", subject, object, action, rest @ ..] => {
                     let effect = match rest {
@@ -118,6 +137,9 @@ impl FromStr for Policy {
                     };
                     let rule = Rule::read(subject, object, action, effect);
                     let rule = rule.map_err(|error| line_error(&error.0))?;
+                    if is_new {
+                        rule.check_applies().map_err(|error| line_error(&error.0))?;
+                    }
                     policy.rules.insert(rule);
                 }
                 ["g", subject, role] => {

@@ -8,7 +8,7 @@
 //! before it calls casbin, and treats any error from casbin as a denial.
 
 use super::acl::{AclResourceType, KafkaAcl, Named, matches};
-use super::action::{Action, Actions};
+use super::action::Action;
 use super::csv;
 use super::pattern_index::PatternIndex;
 use super::policy::{ANYONE, Effect, Policy, covers, is_name, is_subject};
@@ -51,7 +51,7 @@ pub enum Evaluator {
 /// The cluster's ACLs by subject, and the roles of each subject.
 #[derive(Debug)]
 pub struct Index {
-    rules: HashMap<String, PatternIndex<(Actions, Effect)>>,
+    rules: HashMap<String, PatternIndex<(Action, Effect)>>,
     roles: HashMap<String, Vec<String>>,
     named: PatternIndex<GroupOrTransactionalIdAcl>,
 }
@@ -65,11 +65,14 @@ struct GroupOrTransactionalIdAcl {
     effect: Effect,
 }
 
+/// Decides whether a subject may perform an action.
+type Enforce = dyn Fn(&str, Action) -> bool + Send + Sync;
+
 /// A casbin enforcer for an operator's model and policy files.
 pub struct Files {
     /// Calls casbin. Its types stay behind `dyn`, because nearly every future holds a `Gate`, and the compiler would
     /// otherwise walk through casbin's script engine each time it checks that a future is `Send`.
-    enforce: Box<dyn Fn(&str, Action) -> bool + Send + Sync>,
+    enforce: Box<Enforce>,
     is_empty: bool,
     /// Cached decisions by subject and action. The key needs no object, because every request is evaluated with the
     /// object `*`, as in proglog.
@@ -115,7 +118,9 @@ impl Evaluator {
             let of_subject: &mut Vec<_> = rules.entry(rule.subject.clone()).or_default();
             let effect = rule.effect;
             match KafkaAcl::of(rule) {
-                None => of_subject.push((rule.object.clone(), (rule.action, effect))),
+                None => of_subject.extend(
+                    rule.action.each().map(|action| (rule.object.clone(), (action, effect))),
+                ),
                 Some(acl @ KafkaAcl { resource: AclResourceType::Named(kind), pattern, .. }) => {
                     let pattern = pattern.to_owned();
                     let subject = rule.subject.clone();
@@ -123,9 +128,11 @@ impl Evaluator {
                     let entry = GroupOrTransactionalIdAcl { kind, subject, actions, effect };
                     named.push((pattern, entry));
                 }
-                Some(acl) => of_subject.extend(acl.actions(effect).filter_map(|action| {
-                    Some((acl.object(action)?.to_owned(), (Actions::One(action), effect)))
-                })),
+                Some(acl) => {
+                    of_subject.extend(acl.actions(effect).filter_map(|action| {
+                        Some((acl.object(action)?.to_owned(), (action, effect)))
+                    }))
+                }
             }
         }
         for member in &policy.members {
@@ -198,44 +205,65 @@ impl Evaluator {
 
     /// Returns whether the policy permits the request. A request that cannot be evaluated is denied.
     pub fn permits(&self, subject: &str, action: Action, object: &str) -> bool {
+        self.effect(subject, action, object) == Some(Effect::Allow)
+    }
+
+    /// Returns the effect of the ACLs that apply to a request, or `None` if none applies.
+    pub(super) fn effect(&self, subject: &str, action: Action, object: &str) -> Option<Effect> {
         match self {
-            _ if object.is_empty() => false,
-            Self::Own(index) => is_subject(subject) && index.permits(subject, action, object),
-            Self::Files(files) => is_name(subject) && files.permits(subject, action),
+            _ if object.is_empty() => Some(Effect::Deny),
+            Self::Own(index) if is_subject(subject) => index.effect(subject, action, object),
+            Self::Files(files) if is_name(subject) && files.permits(subject, action) => {
+                Some(Effect::Allow)
+            }
+            _ => Some(Effect::Deny),
         }
     }
 
-    /// Returns whether the policy permits the subject to perform `action` on a consumer group or a transactional id. A
-    /// policy from casbin files does not restrict these resources, so the result is then always `true`.
+    /// Returns whether the policy permits the subject to perform `action` on a consumer group or a transactional id.
     pub fn permits_named(&self, subject: &str, action: Action, named: Named, name: &str) -> bool {
-        let Self::Own(index) = self else { return true };
+        match self.named_effect(subject, action, named, name) {
+            Some(effect) => effect == Effect::Allow,
+            // Administrators could grant themselves the ACL anyway.
+            None => self.permits(subject, Action::Admin, ANYONE),
+        }
+    }
+
+    /// Like [`Evaluator::effect`], for a consumer group or a transactional id. A policy from casbin files cannot name
+    /// these, so it grants all groups to consumers, and all transactional ids to producers.
+    pub(super) fn named_effect(
+        &self,
+        subject: &str,
+        action: Action,
+        named: Named,
+        name: &str,
+    ) -> Option<Effect> {
+        let Self::Own(index) = self else {
+            let usual = if named == Named::Group { Action::Consume } else { Action::Produce };
+            let grants = |action| self.permits(subject, action, ANYONE);
+            let is_granted = grants(usual) || action == Action::Describe && grants(action);
+            return is_granted.then_some(Effect::Allow);
+        };
         let roles = index.roles.get(subject).map(Vec::as_slice).unwrap_or_default();
-        let mut is_reserved = false;
-        let mut is_given = false;
-        for (pattern, rule) in index.named.candidates(name) {
-            if rule.kind != named || !matches(pattern, name) {
-                continue;
-            }
+        let applying = index.named_rules(named, name).filter(|rule| {
             let is_own = rule.subject == subject && is_subject(subject);
             let is_about = is_own || rule.subject == ANYONE || roles.contains(&rule.subject);
-            let applies = is_about && rule.actions.contains(&action);
-            match rule.effect {
-                Effect::Deny if applies => return false,
-                Effect::Deny => {}
-                Effect::Allow => (is_reserved, is_given) = (true, is_given || applies),
-            }
-        }
-        // Administrators are allowed, because they could grant themselves the ACL anyway.
-        !is_reserved || is_given || self.permits(subject, Action::Admin, ANYONE)
+            is_about && rule.actions.contains(&action)
+        });
+        applying.map(|rule| rule.effect).max()
     }
 
-    /// Returns whether a consumer group or transactional id is reserved, meaning that an allow ACL matches its name. A
-    /// reserved name is no longer open to every client.
+    /// Returns whether an allow ACL of any subject matches a consumer group or transactional id.
     pub fn reserves(&self, named: Named, name: &str) -> bool {
         let Self::Own(index) = self else { return false };
-        index.named.candidates(name).any(|(pattern, rule)| {
-            rule.effect == Effect::Allow && rule.kind == named && matches(pattern, name)
-        })
+        index.named_rules(named, name).any(|rule| rule.effect == Effect::Allow)
+    }
+
+    /// Returns whether an allow ACL of any subject grants `action` on a consumer group or transactional id.
+    pub(super) fn grants_to_anybody(&self, action: Action, named: Named, name: &str) -> bool {
+        let Self::Own(index) = self else { return false };
+        let mut rules = index.named_rules(named, name);
+        rules.any(|rule| rule.effect == Effect::Allow && rule.actions.contains(&action))
     }
 
     /// Returns some object on which the subject may perform `action`, if there is any. Only the objects of the ACLs
@@ -258,26 +286,29 @@ impl Index {
     fn rules_of<'i>(
         &'i self,
         subject: &str,
-    ) -> impl Iterator<Item = &'i PatternIndex<(Actions, Effect)>> {
+    ) -> impl Iterator<Item = &'i PatternIndex<(Action, Effect)>> {
         let roles = self.roles.get(subject).into_iter().flatten();
         let of_roles = roles.filter_map(|role| self.rules.get(role));
         let own = [self.rules.get(subject), self.rules.get(ANYONE)];
         own.into_iter().flatten().chain(of_roles)
     }
 
-    /// Returns whether at least one ACL allows the request and none denies it.
-    fn permits(&self, subject: &str, action: Action, object: &str) -> bool {
-        let mut is_given = false;
+    fn effect(&self, subject: &str, action: Action, object: &str) -> Option<Effect> {
         let candidates = self.rules_of(subject).flat_map(|rules| rules.candidates(object));
-        for (rule, (actions, effect)) in candidates {
-            if actions.cover(action) && covers(rule, object) {
-                match effect {
-                    Effect::Deny => return false,
-                    Effect::Allow => is_given = true,
-                }
-            }
-        }
-        is_given
+        let applying = candidates.filter(|(rule, (own, _))| *own == action && covers(rule, object));
+        applying.map(|(_, (_, effect))| *effect).max()
+    }
+
+    /// Returns the ACLs of all subjects that match a group or transactional id.
+    fn named_rules<'i>(
+        &'i self,
+        named: Named,
+        name: &'i str,
+    ) -> impl Iterator<Item = &'i GroupOrTransactionalIdAcl> {
+        let candidates = self.named.candidates(name);
+        candidates
+            .filter(move |(pattern, rule)| rule.kind == named && matches(pattern, name))
+            .map(|(_, rule)| rule)
     }
 }
 

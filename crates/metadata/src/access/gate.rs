@@ -1,10 +1,11 @@
 //! Authorizes every request against the policies in force on this node. A change replaces all policies atomically.
 //! Cached decisions stay valid until [`Gate::generation`] changes, or the policies expire.
 
-use super::acl::Named;
+use super::acl::{AclResourceType, Named};
 use super::action::Action;
 use super::evaluator::Evaluator;
 use super::policy::{ANYONE, SUBJECT_BYTES_MAX, TOPIC_BYTES_MAX, is_subject};
+use super::released::ReleasedRules;
 use arc_swap::{ArcSwap, Guard};
 use duramen_model::released_texts::NOT_PERMITTED;
 use duramen_model::released_texts::status::OPEN_TO_ALL;
@@ -51,6 +52,8 @@ pub struct Policies {
     pub files: PolicyState,
     /// The administrators named in the node's settings. They have all permissions, even while a policy is unusable.
     pub admins: BTreeSet<String>,
+    /// The lenient rules that extend the cluster's policy, if its upgrade from 0.5.0 is unfinished.
+    pub released: Option<Arc<ReleasedRules>>,
 }
 
 /// The reason why a request is denied.
@@ -175,6 +178,7 @@ impl Policies {
             generation: self.generation,
             files: PolicyState::Off,
             admins: self.admins.clone(),
+            released: self.released.clone(),
         };
         ActiveAccessPolicies { policies, is_open: false }
     }
@@ -186,7 +190,15 @@ impl Policies {
     fn decide(&self, subject: &str, action: Action, object: &str) -> bool {
         [&self.cluster, &self.files].into_iter().all(|policy| match policy {
             PolicyState::Off => true,
-            PolicyState::InForce(evaluator) => evaluator.permits(subject, action, object),
+            PolicyState::InForce(rules) => {
+                let is_granted = rules.permits(subject, action, object);
+                self.released.as_ref().map_or(is_granted, |released| {
+                    (is_granted || ReleasedRules::permits(rules, subject, action, object))
+                        && !released.denies_new_name(rules, subject, |name| {
+                            rules.effect(name, action, object)
+                        })
+                })
+            }
             PolicyState::Broken(_) | PolicyState::Unknown(_) => false,
         })
     }
@@ -206,7 +218,7 @@ fn required_permission(action: Action, object: &str) -> Option<(Action, &str)> {
         _ if object != AUDIT_TOPIC => Some((action, object)),
         Action::Consume | Action::Describe | Action::Observe => Some((Action::Observe, ANYONE)),
         Action::Create | Action::Admin | Action::Peer => Some((Action::Admin, ANYONE)),
-        Action::Produce | Action::Alter | Action::Delete => None,
+        Action::Produce | Action::Alter | Action::AlterConfigs | Action::Delete => None,
     }
 }
 
@@ -214,6 +226,7 @@ fn required_permission(action: Action, object: &str) -> Option<(Action, &str)> {
 fn preposition_after(action: Action) -> &'static str {
     match action {
         Action::Create | Action::Alter | Action::Delete | Action::Describe => "",
+        Action::AlterConfigs => " the settings of",
         Action::Produce | Action::Consume | Action::Observe | Action::Admin | Action::Peer => " to",
     }
 }
@@ -379,8 +392,10 @@ impl Gate {
                 _ => "the policy and its own policy files must both permit".to_owned(),
             },
         };
-        let is_any = policies.admins.iter().any(|subject| is_subject(subject));
-        if is_any { format!("{decides}; access.admins may do everything") } else { decides }
+        let has_admins = policies.admins.iter().any(|subject| is_subject(subject));
+        let admins = has_admins.then_some("access.admins may do everything");
+        let released = self.released_rules_in_force().map(|_| ReleasedRules::DESCRIPTION);
+        [Some(&*decides), admins, released].into_iter().flatten().collect::<Vec<_>>().join("; ")
     }
 
     /// Returns an explanation if something other than the ACLs of the cluster's policy decides the request, such as
@@ -458,23 +473,56 @@ impl Gate {
             return Ok(());
         }
         let Some(subject) = &caller.subject else { return Err(state.denied_to_anonymous()) };
+        let policies = &state.policies;
         let permits = |policy: &PolicyState| match policy {
             PolicyState::Off => true,
-            PolicyState::InForce(rules) => rules.permits_named(subject, action, named, name),
+            PolicyState::InForce(rules) => {
+                let is_granted = rules.permits_named(subject, action, named, name);
+                policies.released.as_ref().map_or(is_granted, |released| {
+                    let effect = |subject: &str| rules.named_effect(subject, action, named, name);
+                    (is_granted
+                        || ReleasedRules::permits_named(rules, subject, action, named, name))
+                        && !released.denies_new_name(rules, subject, effect)
+                })
+            }
             PolicyState::Broken(_) | PolicyState::Unknown(_) => false,
         };
-        let policies = &state.policies;
         if policies.has_admin(subject) || permits(&policies.cluster) && permits(&policies.files) {
             return Ok(());
         }
         Err(state.denied(caller, action, &named.object(name)))
     }
 
-    /// Returns whether an allow ACL matches a consumer group or transactional id; see [`Evaluator::reserves`]. The
-    /// result is always `false` while the cluster's policy is not in force.
-    pub fn reserves(&self, named: Named, name: &str) -> bool {
-        let cluster = &self.0.state.load().policies.cluster;
-        matches!(cluster, PolicyState::InForce(rules) if rules.reserves(named, name))
+    /// Returns whether the cluster's policy admits only chosen clients to a consumer group or transactional id.
+    pub fn restricts(&self, named: Named, name: &str) -> bool {
+        let Policies { cluster, released, .. } = &self.0.state.load().policies;
+        let PolicyState::InForce(rules) = cluster else { return false };
+        released.is_none() || rules.reserves(named, name)
+    }
+
+    /// Returns the lenient rules, if the upgrade from 0.5.0 is unfinished.
+    pub fn released_rules(&self) -> Option<Arc<ReleasedRules>> {
+        self.0.state.load().policies.released.clone()
+    }
+
+    fn released_rules_in_force(&self) -> Option<Arc<ReleasedRules>> {
+        self.released_rules().filter(|_| self.goes_by_policy())
+    }
+
+    /// Records a permitted request for `finish-upgrade`, if the lenient rules are in force.
+    pub fn record_use(
+        &self,
+        caller: &Caller,
+        action: Action,
+        resource: AclResourceType,
+        name: &str,
+    ) {
+        if let Some((rules, subject)) =
+            self.released_rules_in_force().zip(caller.subject.as_deref())
+        {
+            // A superuser needs no ACL, but its use shows that the name has a client.
+            rules.record(if self.is_admin(subject) { "" } else { subject }, action, resource, name);
+        }
     }
 
     /// Returns any object on which the caller has this permission, or `*` if there is none.

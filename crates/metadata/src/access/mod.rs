@@ -12,7 +12,9 @@ mod evaluator;
 mod gate;
 mod pattern_index;
 mod policy;
+mod released;
 pub mod scram;
+mod subject;
 mod token;
 
 pub use acl::{AclResourceType, KafkaAcl, Named, Operation};
@@ -29,9 +31,12 @@ pub use policy::{
     ANYONE, BACKUPS, Effect, Membership, Policy, PolicyError, ROLE_PREFIX, RULES_MAX, Rule,
     is_subject,
 };
+pub use released::{PermissionUse, RecordedUses, ReleasedRules, USES_MAX};
+pub use subject::{KAFKA_PRINCIPAL_PREFIX, read_subject};
 pub use token::{
-    IdentityProvider, KeyFingerprint, RequiredTokenClaims, SigningKeys, TokenError,
-    TokenKeyFileError, TokenKeys, TokenSigningAlgorithm, VerifiedToken, is_token, new_token,
+    IdentityProvider, KeyFingerprint, PROVIDER_PREFIX, RequiredTokenClaims, SigningKeys,
+    TokenError, TokenKeyFileError, TokenKeys, TokenSigningAlgorithm, VerifiedToken, is_token,
+    new_token,
 };
 
 #[cfg(test)]

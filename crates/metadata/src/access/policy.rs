@@ -20,7 +20,7 @@ pub const BACKUPS: &str = "_backups";
 pub(super) const SUBJECT_BYTES_MAX: usize = 255;
 pub(super) const TOPIC_BYTES_MAX: usize = 249;
 
-/// Whether an ACL allows or denies.
+/// Whether an ACL allows or denies. Of several effects, the greatest wins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Effect {
@@ -163,8 +163,7 @@ impl Rule {
             && acl.object(action).is_some_and(|own| covers(own, object))
     }
 
-    /// Checks that the rule can ever apply to a request. Only new rules are checked, because stored rules that never
-    /// apply are harmless.
+    /// Checks that the rule's object and action can ever apply to a request. Stored rules are not checked.
     ///
     /// # Errors
     /// Returns a [`PolicyError`] that tells the rule's author why the rule would never apply.
@@ -244,14 +243,6 @@ impl Policy {
         self.members.iter().try_for_each(Membership::check)
     }
 
-    /// Runs [`Rule::check_applies`] on all rules.
-    ///
-    /// # Errors
-    /// Returns a [`PolicyError`] for the first rule that can never apply to a request.
-    pub fn check_applies(&self) -> Result<(), PolicyError> {
-        self.rules.iter().try_for_each(Rule::check_applies)
-    }
-
     /// Returns the number of ACLs and role assignments.
     pub fn count(&self) -> usize {
         self.rules.len() + self.members.len()
@@ -268,7 +259,7 @@ impl Policy {
     }
 
     /// Returns the names by which an ACL can refer to a subject: its own, those of its roles, and `*`.
-    fn names_of<'a>(&'a self, subject: &'a str) -> BTreeSet<&'a str> {
+    pub(super) fn names_of<'a>(&'a self, subject: &'a str) -> BTreeSet<&'a str> {
         let first = Membership { subject: subject.to_owned(), role: String::new() };
         let own = self.members.range(first..).take_while(|member| member.subject == subject);
         let roles = own.map(|member| member.role.as_str());
@@ -329,11 +320,8 @@ impl Policy {
 /// Formats the rule as a line of a policy's text.
 impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { subject, object, action, effect } = self;
-        if let Some((object, operation)) = KafkaAcl::of(self).map(|acl| acl.fields()) {
-            return write!(f, "p, {subject}, {object}, {operation}, {}", effect.name());
-        }
-        write!(f, "p, {subject}, {object}, {action}, {}", effect.name())
+        let (object, action) = self.object_and_action();
+        write!(f, "p, {}, {object}, {action}, {}", self.subject, self.effect.name())
     }
 }
 

@@ -22,6 +22,10 @@ pub struct Access {
     pub is_on: bool,
     /// The ACLs and role assignments.
     pub policy: Policy,
+    /// Whether a node without policy files must enforce the policy although `is_on` is false. It is set where the
+    /// records come from a cluster whose protection could not be copied, and any `acl on` or `acl off` clears it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_policy: bool,
 }
 
 /// A change of access control.
@@ -82,8 +86,21 @@ impl Access {
         &self,
         by: &OnBehalf,
         command: &Command,
+        protocol: u32,
     ) -> Result<(), Rejection> {
-        command.needs().map_or(Ok(()), |(action, object)| self.check(by, action, object))
+        let Some((action, object)) = command.needs() else { return Ok(()) };
+        if action != Action::Alter {
+            return self.check(by, action, object);
+        }
+        if Feature::StrictAccess.is_in(protocol) {
+            return command.alterations().try_for_each(|action| self.check(by, action, object));
+        }
+        // Stored commands must keep their outcome, and earlier protocols took the two actions for one.
+        self.check_with(by, action, object, |subject| {
+            let both = [Action::Alter, Action::AlterConfigs].into_iter();
+            let rules = both.flat_map(|action| self.policy.speaking(subject, action, object));
+            rules.map(|rule| rule.effect).max() == Some(Effect::Allow)
+        })
     }
 
     /// Checks that the client has this permission, if access control applies to it.
@@ -93,11 +110,21 @@ impl Access {
         action: Action,
         object: &str,
     ) -> Result<(), Rejection> {
+        self.check_with(by, action, object, |subject| self.policy.permits(subject, action, object))
+    }
+
+    fn check_with(
+        &self,
+        by: &OnBehalf,
+        action: Action,
+        object: &str,
+        permits: impl FnOnce(&str) -> bool,
+    ) -> Result<(), Rejection> {
         if !self.is_on && !by.always {
             return Ok(());
         }
         let subject = by.subject.as_deref();
-        if subject.is_some_and(|subject| self.policy.permits(subject, action, object)) {
+        if subject.is_some_and(permits) {
             return Ok(());
         }
         let caller = Caller { subject: subject.map(Into::into), ..Caller::nobody() };
@@ -111,6 +138,13 @@ impl Access {
 
     /// Applies a change that was stored under the given cluster protocol. A rejected change has no effect.
     pub(super) fn apply(&mut self, change: &AccessChange, protocol: u32) -> Result<(), Rejection> {
+        self.apply_to_policy(change, protocol)?;
+        // This is no new generation, because 0.5.0 does not know the field and would count differently.
+        self.needs_policy &= !matches!(change, AccessChange::Switch { .. });
+        Ok(())
+    }
+
+    fn apply_to_policy(&mut self, change: &AccessChange, protocol: u32) -> Result<(), Rejection> {
         let Some(change) = self.effective_change(change, protocol)? else {
             return self.check_has_admin();
         };

@@ -287,6 +287,17 @@ impl Command {
         }
     }
 
+    /// Returns the [`Action::alterations`] of a command that alters a topic.
+    pub(super) fn alterations(&self) -> impl Iterator<Item = Action> + use<> {
+        match self {
+            Self::AlterTopic { partitions, replication_factor, settings, .. } => {
+                let alters_shape = partitions.is_some() || replication_factor.is_some();
+                Action::alterations(alters_shape, !settings.0.is_empty())
+            }
+            _ => Action::alterations(true, false),
+        }
+    }
+
     /// Returns the first protocol version that supports this command. The command must not be proposed under an earlier
     /// version, because an older node could not decode it and would stop applying the controller's log.
     pub fn since(&self) -> u32 {

@@ -22,6 +22,7 @@ mod record;
 pub mod recovery;
 mod replay;
 mod restoring;
+pub mod revocations;
 mod shards;
 mod tables;
 mod tiering;

@@ -9,6 +9,7 @@ use super::command::Rejection;
 use super::overrides::{PlacementChange, PlacementOverrides};
 use super::record::{CatalogueRecord, CatalogueRecordDecodeError, FORMAT, json, read};
 use super::recovery::{Recoveries, RecoveryStep};
+use super::revocations::{RevocationList, Revocations};
 use bytes::Bytes;
 use duramen_model::Feature;
 use serde::{Deserialize, Serialize};
@@ -25,6 +26,8 @@ pub struct ClusterOptions {
     pub overrides: PlacementOverrides,
     #[serde(default, skip_serializing_if = "Recoveries::is_default")]
     pub recoveries: Recoveries,
+    #[serde(default, skip_serializing_if = "Revocations::is_empty")]
+    pub revocations: Revocations,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +38,8 @@ pub enum OptionChange {
     CopyRate(Option<NonZeroU64>),
     Placement(PlacementChange),
     Recovery(RecoveryStep),
+    /// Stores a certificate revocation list, unless a newer one of its CA is stored.
+    Revocation(RevocationList),
 }
 
 /// Any record of the controller's log.
@@ -64,7 +69,11 @@ impl ClusterOptions {
 
     /// Returns the options that a cluster restored from this one starts with. The others refer to the old nodes.
     pub(super) fn for_new_cluster(&self) -> Self {
-        Self { copy_bytes_per_second: self.copy_bytes_per_second, ..Self::default() }
+        Self {
+            copy_bytes_per_second: self.copy_bytes_per_second,
+            revocations: self.revocations.clone(),
+            ..Self::default()
+        }
     }
 
     /// Applies a change, and returns whether the options may have changed.
@@ -77,6 +86,7 @@ impl ClusterOptions {
             OptionChange::CopyRate(rate) => {
                 return Ok(std::mem::replace(&mut self.copy_bytes_per_second, *rate) != *rate);
             }
+            OptionChange::Revocation(list) => return self.revocations.add(list),
             OptionChange::Placement(change) => self.overrides.apply(catalogue, change)?,
             OptionChange::Recovery(step) => {
                 self.recoveries.apply(catalogue, step)?;
@@ -99,6 +109,9 @@ impl OptionChange {
                 catalogue.check_stores("moves and maintenance", Feature::PlacementOverrides)
             }
             Self::Recovery(_) => Recoveries::check_protocol(catalogue),
+            Self::Revocation(_) => {
+                catalogue.check_stores("a revocation list", Feature::SharedRevocations)
+            }
         }
     }
 
@@ -109,6 +122,7 @@ impl OptionChange {
             Self::CopyRate(None) => "quota for copies: delete".into(),
             Self::Placement(change) => change.describe(catalogue),
             Self::Recovery(step) => step.describe(catalogue),
+            Self::Revocation(list) => format!("revocation list of {}", list.authority),
         }
     }
 }

@@ -136,8 +136,9 @@ impl CatalogueLogReplayer {
             (CatalogueRecord::Command { command, absent, by }, Some(catalogue)) => {
                 self.commands += 1;
                 self.bytes += record.len() as u64;
-                let authorized =
-                    by.map_or(Ok(()), |by| catalogue.access.authorize_command(&by, &command));
+                let authorized = by.map_or(Ok(()), |by| {
+                    catalogue.access.authorize_command(&by, &command, catalogue.protocol)
+                });
                 let outcome = authorized
                     .and_then(|()| self.users.recoveries().check_command(catalogue, &command))
                     .and_then(|()| catalogue.apply_avoiding(&command, &absent));

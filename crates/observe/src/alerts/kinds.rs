@@ -120,6 +120,8 @@ kinds! {
     WRONG_CLOCK = "wrong_clock", Warning, "a-clock-is-wrong", 20;
     /// A node has been in maintenance for hours.
     LONG_MAINTENANCE = "long_maintenance", Warning, "a-maintenance-was-forgotten", 10;
+    /// All nodes have run a newer version for a day, and `finish-upgrade` has not been run.
+    UNFINISHED_UPGRADE = "unfinished_upgrade", Warning, "an-upgrade-is-unfinished", 86_400;
     /// A work queue shard responds so slowly that dequeue requests skip it.
     SLOW_QUEUE_SHARD = "slow_queue_shard", Warning, "a-queue-shard-is-slow", 60;
     /// Disk flushes or responses from replicas keep taking longer than 100 ms.

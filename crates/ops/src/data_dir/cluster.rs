@@ -28,6 +28,9 @@ pub struct MirrorOf {
     pub topic: TopicName,
     /// The topic's id in the source cluster. A recreated topic has a different id.
     pub topic_id: u32,
+    /// Whether the source had access control on when it last responded, or `None` if it has not said.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub access_control: Option<bool>,
 }
 
 /// Reads the cluster id and the node id from a data directory's `CLUSTER` file, if there is one.

@@ -36,6 +36,7 @@ pub use ownership::check_ownership;
 pub use replicas::{ReplicaRecord, Replicas, ReplicasChange};
 
 use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_model::Feature;
 use duramen_model::offers_no_directory_sync;
 use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
@@ -48,16 +49,26 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-/// The newest data directory format that this build reads. A directory is upgraded to this format when its cluster
-/// moves to protocol version 17, so that older binaries refuse to open it. An older binary would reject that protocol's
-/// metadata commands on replay, and its incomplete catalogue would make it delete replicas and records that must stay.
-pub const FORMAT_VERSION: u32 = 4;
+/// The newest data directory format that this build reads.
+pub const FORMAT_VERSION: u32 = 5;
 /// The format of protocol versions 7 to 16, and the first that may have a journal, cold files and transactions.
 pub const JOURNAL_FORMAT_VERSION: u32 = 3;
 /// The format version of a new data directory, and the first version that supports clusters. A version 1 directory is
 /// upgraded before its node joins a cluster. This locks out binaries that know only version 1, which would ignore the
 /// cluster and run as a standalone node.
 const INITIAL_FORMAT_VERSION: u32 = 2;
+
+/// Returns the format that a directory gets once its cluster uses `protocol`, so that older binaries refuse to open it.
+/// They would replay the controller's log differently, and then delete replicas and records that must stay, or admit
+/// clients that must be denied.
+pub fn format_of(protocol: u32) -> u32 {
+    match protocol {
+        _ if Feature::StrictAccess.is_in(protocol) => 5,
+        _ if Feature::RevocableDrops.is_in(protocol) => 4,
+        _ if Feature::Journal.is_in(protocol) => JOURNAL_FORMAT_VERSION,
+        _ => INITIAL_FORMAT_VERSION,
+    }
+}
 
 /// The subdirectory in which `duramen restore` and `duramen recover` build a data directory.
 pub const UNFINISHED: &str = "UNFINISHED";

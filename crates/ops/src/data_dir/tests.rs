@@ -94,12 +94,12 @@ fn a_link_in_the_directory_is_refused_and_what_it_points_to_stays() {
 #[test]
 fn a_newer_format_is_refused_untouched() {
     let base = temporary();
-    fs::write(base.path().join("VERSION"), "5\n").unwrap();
+    fs::write(base.path().join("VERSION"), "6\n").unwrap();
     fs::write(base.path().join("something-new"), "x").unwrap();
     let before = contents(base.path());
     let refused = DataDir::open(base.path()).unwrap_err();
-    assert!(matches!(refused, DataDirError::TooNew { version: 5, readable: 4, .. }), "{refused}");
-    assert!(refused.advice().contains("format version 5"), "{}", refused.advice());
+    assert!(matches!(refused, DataDirError::TooNew { version: 6, readable: 5, .. }), "{refused}");
+    assert!(refused.advice().contains("format version 6"), "{}", refused.advice());
     assert_eq!(contents(base.path()), before);
 }
 
@@ -243,7 +243,7 @@ fn the_format_is_never_lowered() {
     let base = temporary();
     DataDir::open(base.path()).unwrap().raise_format(FORMAT_VERSION).unwrap();
     DataDir::open(base.path()).unwrap().set_cluster(&member("c1", 1)).unwrap();
-    assert_eq!(fs::read_to_string(base.path().join("VERSION")).unwrap(), "4\n");
+    assert_eq!(fs::read_to_string(base.path().join("VERSION")).unwrap(), "5\n");
 }
 
 #[test]
@@ -298,7 +298,9 @@ fn a_directory_shows_its_owner_and_a_node_refuses_that_of_a_mirror() {
     let base = temporary();
     let data_dir = DataDir::open(base.path()).unwrap();
     let topic = TopicName::new("log").unwrap();
-    data_dir.set_mirror(&MirrorOf { cluster_id: "c1".into(), topic, topic_id: 1 }).unwrap();
+    data_dir
+        .set_mirror(&MirrorOf { cluster_id: "c1".into(), topic, topic_id: 1, access_control: None })
+        .unwrap();
     drop(data_dir);
     assert!(matches!(inspect(base.path()), Err(DataDirError::OfAMirror { .. })));
 }

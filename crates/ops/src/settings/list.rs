@@ -226,7 +226,7 @@ settings! {
         /// node uses the CAs that this machine trusts.
         oidc_ca_file: Option<PathBuf> = None;
         /// Claim that names the user in the tokens of access.oidc_issuer, with one list element for each level of
-        /// nesting. A name from any claim but `sub` gets the prefix `oidc:`.
+        /// nesting. The name gets the prefix `oidc:`.
         oidc_name_claim: Vec<String> = vec!["sub".into()];
     }
 

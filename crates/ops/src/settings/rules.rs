@@ -220,7 +220,8 @@ fn exposed_dns_message(address: SocketAddr) -> String {
 fn exposed_gossip_message(address: SocketAddr) -> String {
     format!(
         "other machines can reach {}, and without gossip.key anyone there can pose as a node; \
-         set a key (openssl rand -base64 32), or allow it with --insecure-listen",
+         set gossip.key (DURAMEN_GOSSIP_KEY) to the output of `openssl rand -hex 32`, or allow it \
+         with --insecure-listen",
         address.ip()
     )
 }

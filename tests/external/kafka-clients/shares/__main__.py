@@ -101,6 +101,7 @@ def secured(duramen: str, directory: Path, stack: ExitStack) -> Broker:
     wait("three nodes", 90, lambda: as_root("cluster health --nodes 3").returncode == 0)
     as_root("user add app", PASSWORD).check_returncode()
     as_root("acl add app * produce,consume,create,describe").check_returncode()
+    as_root("acl add app group:* All").check_returncode()
     security = {"security.protocol": "SASL_SSL", "sasl.mechanism": "SCRAM-SHA-256", "ssl.ca.location": ca}
     properties = directory / "client.properties"
     properties.write_text(f"""

@@ -2,6 +2,7 @@
 taken on the way, and restored. Run by .ci/check upgrade. usage: python -m upgrade RELEASED NEW
 """
 
+import shlex
 import subprocess
 import sys
 import tempfile
@@ -104,14 +105,23 @@ class Upgrade:
         for number, program in [(1, self.new), (2, self.old), (2, self.new)]:
             self.restart(number, program)
         assert self.root.ask("cluster", "status")["protocol"] == protocol
-        self.back_up(self.new, "backup-before-the-finish")
-        self.root.run("cluster", "finish-upgrade")
+        assert protocol == self.back_up(self.new, "backup-before-the-finish")
+        self.finish()
         self.settle("the upgrade is finished")
         finished = self.root.ask("cluster", "status")["protocol"]
         self.restart(3, self.new)
-        # A restored node has the newest protocol, which the latest release may have too.
         assert finished == self.back_up(self.new, "backup-after-the-finish")
         self.end()
+
+    def finish(self) -> None:
+        """The loads' group and transactional id have no ACLs, so the upgrade needs the commands that it prints."""
+        refused = self.root.attempt("cluster", "finish-upgrade")
+        commands = [shlex.split(line)[1:] for line in refused.stdout.splitlines() if line.startswith("duramen ")]
+        assert refused.returncode == 1 and ["acl", "add", "app", "group:billing", "Read"] in commands, refused
+        print(refused.stdout)
+        for words in commands:
+            self.root.run(*words)
+        self.root.run("cluster", "finish-upgrade")
 
     def end(self) -> None:
         for load in self.loads:

@@ -172,7 +172,9 @@ pub fn administration(topic: &'static str) -> Vec<Probe> {
     let request = IncrementalAlterConfigsRequest::default()
         .with_resources(vec![resource])
         .with_validate_only(true);
-    probes.push(probe(0, request, needs("alter"), |it| decision(it.responses[0].error_code)));
+    probes.push(probe(0, request, needs(super::model::ALTER_CONFIGS), |it| {
+        decision(it.responses[0].error_code)
+    }));
 
     let filter = delete_acls_request::DeleteAclsFilter::default()
         .with_resource_type_filter(TOPIC_RESOURCE)
@@ -358,10 +360,13 @@ pub fn transactions(topic: &'static str, subject: &str) -> Vec<Probe> {
     let reads = Requirement::topic("consume", topic);
     let uses_id = Requirement::Permission("produce", Resource::Transaction(name.clone()))
         .and(writes.clone().or_less());
+    let on_foreign_id =
+        |action| Requirement::Permission(action, Resource::Transaction(OWNED_ID.into()));
+    let uses_foreign_id = on_foreign_id("produce").and(writes.clone().or_less());
     let uses_group = uses_id.clone().and(Requirement::group("consume", GROUP));
     let mut probes = vec![
         init_producer(&name, uses_id.clone()),
-        init_producer(OWNED_ID, Requirement::Impossible),
+        init_producer(OWNED_ID, uses_foreign_id.clone()),
     ];
 
     let partitions = add_partitions_to_txn_request::AddPartitionsToTxnTopic::default()
@@ -396,12 +401,12 @@ pub fn transactions(topic: &'static str, subject: &str) -> Vec<Probe> {
     let foreign_id = TransactionalId(text(OWNED_ID));
     let request =
         DescribeTransactionsRequest::default().with_transactional_ids(vec![foreign_id.clone()]);
-    probes.push(probe(0, request, Requirement::cluster("describe"), |it| {
+    probes.push(probe(0, request, on_foreign_id("describe"), |it| {
         decision(it.transaction_states[0].error_code)
     }));
 
     let request = EndTxnRequest::default().with_transactional_id(foreign_id);
-    probes.push(probe(5, request, Requirement::Impossible, |it| {
+    probes.push(probe(5, request, uses_foreign_id, |it| {
         decision_expecting(UNKNOWN_PRODUCER, it.error_code)
     }));
 

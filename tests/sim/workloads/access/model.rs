@@ -149,6 +149,9 @@ impl Requirement {
     }
 }
 
+/// The action that a change of a topic's settings needs.
+pub const ALTER_CONFIGS: &str = "alter-configs";
+
 impl Acl {
     fn covers(&self, resource: &Resource) -> bool {
         let (kind, pattern) = self.object.split_once(':').unwrap_or(("", self.object));
@@ -166,7 +169,9 @@ impl Acl {
             ANY | "All" => return true,
             "Create" => return action == "create",
             "Alter" if self.object == "cluster:*" => "admin",
-            "Alter" | "AlterConfigs" => "alter",
+            "Alter" => "alter",
+            "AlterConfigs" => ALTER_CONFIGS,
+            "alter" => return action == "alter" || action == ALTER_CONFIGS,
             "Read" => "consume",
             "Write" => "produce",
             "Delete" => "delete",
@@ -225,9 +230,7 @@ impl Evaluation<'_> {
         if matches!(resource, Resource::Topic(_) | Resource::Cluster) {
             return is_granted;
         }
-        let reserves =
-            |line| matches!(line, Line::Acl(acl) if !acl.is_deny && acl.covers(resource));
-        is_granted || !self.has_line(false, reserves) || self.permits("admin", &Resource::Cluster)
+        is_granted || self.permits("admin", &Resource::Cluster)
     }
 
     fn has_acl(&self, is_deny: bool, action: &str, resource: &Resource) -> bool {
@@ -274,7 +277,7 @@ pub fn prove() {
         (5, Requirement::group("consume", "g"), Some(false)),
         (11, Requirement::topic("consume", "a"), None),
         (13, Requirement::topic("consume", "a"), Some(false)),
-        (13, Requirement::group("consume", "g"), Some(true)),
+        (13, Requirement::group("consume", "g"), Some(false)),
     ] {
         let found = expectation(&entries, &(at(second)..=at(second)), "ada", &requirement);
         assert_eq!(found, expected, "{requirement:?} at {second} s");

@@ -170,7 +170,7 @@ pub fn text(lines: &[Line]) -> String {
 pub async fn send(cluster: &Cluster, change: Change) -> bool {
     story::say(format!("the policy changes: {change:?}"));
     cluster.beginnings.send_replace(cluster.any_node());
-    let request = pb::ChangeAccessRequest { change: Some(change) };
+    let request = pb::ChangeAccessRequest { change: Some(change), force: true };
     let call =
         async |mut admin: Admin| unless_it_is_gone(admin.change_access(request.clone()).await);
     let is_final = apply_change(cluster, "the policy is changed", call).await;

@@ -217,7 +217,7 @@ fn topic_administration(topic: &'static str) -> Vec<Probe> {
     let or_admin = |requirement: Requirement| requirement.or(Requirement::cluster("admin"));
     vec![
         grpc("Admin/CreateTopic", needs("create"), create),
-        grpc("Admin/AlterTopic", needs("alter"), alter),
+        grpc("Admin/AlterTopic", needs(super::model::ALTER_CONFIGS), alter),
         grpc(
             "Admin/DeleteTopic",
             Requirement::topic("delete", ABSENT),
@@ -253,7 +253,7 @@ fn cluster_administration() -> Vec<Probe> {
         grpc("Admin/ListQuotas", needs("describe"), ()),
         grpc("Admin/GetAccess", needs("admin"), ()),
         grpc("Admin/ListUsers", needs("admin"), ()),
-        grpc("Admin/ChangeAccess", needs("admin"), pb::ChangeAccessRequest { change }),
+        grpc("Admin/ChangeAccess", needs("admin"), pb::ChangeAccessRequest { change, force: true }),
         grpc("Admin/DeleteUser", needs("admin"), pb::DeleteUserRequest { name: ABSENT.into() }),
         grpc("Admin/TransferLeader", needs("admin"), transfer),
         grpc("Transactions/AbortTransaction", needs("admin"), abort),

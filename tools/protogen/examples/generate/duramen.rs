@@ -65,6 +65,8 @@ const SHOWN_AS_JSON: &[&str] = &[
     "ListQuotasResponse",
     "UserQuota",
     "FinishUpgradeResponse",
+    "UpgradeCheck",
+    "UpgradeObstacle",
     "ListGroupsResponse",
     "GroupSummary",
     "GroupDescription",

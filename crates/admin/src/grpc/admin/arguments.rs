@@ -110,20 +110,22 @@ pub(super) fn split_request<T>(request: Request<T>) -> (AdminCaller, T) {
     (AdminCaller { auth: CallerAuthorizer::of(&extensions), metadata }, args)
 }
 
-pub(super) fn policy(text: &str) -> Result<Policy, Refusal> {
-    text.parse().map_err(|error: PolicyError| Refusal::invalid(error.to_string()))
-}
-
-/// Parses an access policy that a client submits. Rejects any ACL that could never apply to a request, so that the
-/// client can correct the mistake before the policy is stored.
+/// Parses ACLs that a client wants to store. Rejects any that could never apply to a request.
 pub(super) fn new_policy(text: &str) -> Result<Policy, Refusal> {
-    let policy = policy(text)?;
-    policy.check_applies().map_err(|error| Refusal::invalid(error.to_string()))?;
-    Ok(policy)
+    Policy::read_new(text).map_err(|error| Refusal::invalid(error.to_string()))
 }
 
-/// Tests whether `subject` may use a consumer group or a transactional id. The result also depends on the ACLs of other
-/// subjects, because once an ACL names a group or an id, that name is reserved.
+/// Parses ACLs that a client wants to remove from `stored`. They are taken literally if they are there, because earlier
+/// releases stored ACLs that would now be rejected or spelled differently.
+pub(super) fn removed_policy(text: &str, stored: &Policy) -> Result<Policy, Refusal> {
+    let literal: Policy =
+        text.parse().map_err(|error: PolicyError| Refusal::invalid(error.to_string()))?;
+    let is_stored =
+        literal.rules.is_subset(&stored.rules) && literal.members.is_subset(&stored.members);
+    Ok(if is_stored { literal } else { Policy::read_new(text).unwrap_or(literal) })
+}
+
+/// Tests whether `subject` may use a consumer group or a transactional id.
 pub(super) fn test_resource_access(
     auth: &CallerAuthorizer,
     policy: &Policy,
@@ -141,7 +143,11 @@ pub(super) fn test_resource_access(
         permitted: Evaluator::of(policy).is_ok_and(permits),
         passes: decision.is_ok(),
         refusal: decision.err().map_or_else(String::new, |denied| denied.to_string()),
-        rules: policy.naming(named, name).into_iter().map(ToString::to_string).collect(),
+        rules: policy
+            .speaking_on_named(subject, action, named, name)
+            .into_iter()
+            .map(ToString::to_string)
+            .collect(),
         why: if auth.is_access_control_on() {
             String::new()
         } else {

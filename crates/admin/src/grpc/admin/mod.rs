@@ -4,6 +4,8 @@ mod arguments;
 mod backup;
 mod check;
 mod compaction;
+mod enforcement;
+mod hidden_topics;
 mod leaders;
 mod nodes;
 mod placement;
@@ -12,6 +14,7 @@ mod recoveries;
 mod repair;
 mod restores;
 mod topics;
+mod upgrade;
 mod users;
 
 pub use backup::BackupAndRestoreApis;
@@ -23,11 +26,12 @@ use super::observe::{check_local_caller, check_text_length};
 use crate::directory as services;
 use arguments::{
     AdminCaller, check_internal_change, check_not_internal, check_not_locked_out, new_policy,
-    policy, settings, split_request, test_resource_access, topic_name,
+    removed_policy, settings, split_request, test_resource_access, topic_name,
 };
 use duramen_api::blocking::blocking;
 use duramen_api::control::ControlError;
 use duramen_api::directory::DirectoryApi;
+use duramen_api::groups::GroupsApi;
 use duramen_api::replicas::ReplicaControl;
 use duramen_api::transactions::TransactionsApi;
 use duramen_client::wire::notes::replica_shortage;
@@ -36,13 +40,14 @@ use duramen_frontends::cluster::health::{self, HealthApi};
 use duramen_frontends::cluster::{self, ClusterView, join_names};
 use duramen_frontends::grpc::{GrpcResponseStream, GrpcResult, deadline};
 use duramen_frontends::net::authenticator::CallerAuthorizer;
+use duramen_frontends::peers::connection_pool::PeerConnectionPool;
 use duramen_frontends::refusal::Refusal;
 use duramen_frontends::storage::compaction::CompactionApi;
 use duramen_frontends::storage::integrity::IntegrityApi;
-use duramen_metadata::access::{ANYONE, Action, Effect, Named};
-use duramen_metadata::cluster::{AccessChange, Command, NodeState, Outcome};
+use duramen_metadata::access::{ANYONE, Action, Effect, Named, read_subject};
+use duramen_metadata::cluster::{AccessChange, Command, Outcome};
 use duramen_model::DetailedReason;
-use duramen_model::released_texts::status::CANNOT_FORWARD;
+use hidden_topics::HiddenTopics;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Streaming};
@@ -75,6 +80,10 @@ pub struct AdminService {
     pub schemas: Option<Arc<crate::schemas::SchemaRegistry>>,
     /// The transaction coordinator, which is served by a separate gRPC service. `None` if the node has no coordinator.
     pub transactions: Option<Arc<dyn TransactionsApi>>,
+    /// The group coordinator. `None` if the node has none.
+    pub groups: Option<Arc<dyn GroupsApi>>,
+    /// The connections to the other nodes.
+    pub links: PeerConnectionPool,
     /// Starts compaction runs and reports their status. `None` if the node does not compact.
     pub compaction: Option<Arc<dyn CompactionApi>>,
     /// Checks files for damage. `None` if the node does not check files.
@@ -135,15 +144,10 @@ impl AdminService {
         let access = &catalogue.access;
         let on = access.is_on;
         let generation = access.generation;
-        let mut here = auth.describe_policy_source(on, generation);
-        let members =
-            catalogue.nodes.values().filter(|node| node.state != NodeState::Removed).count();
-        if auth.lacks_node_authentication() && members > 1 {
-            here = format!("{here}; {CANNOT_FORWARD}");
-        }
+        let here = auth.describe_policy_source(on, generation);
         let listed = Arc::clone(&catalogue);
         let policy = blocking(move || listed.access.policy.to_string()).await;
-        pb::AccessState { on, generation, policy, here }
+        pb::AccessState { on, generation, policy, here, is_confirmed: None }
     }
 }
 
@@ -192,8 +196,12 @@ impl pb::admin_server::Admin for AdminService {
     ) -> GrpcResult<pb::TopicDescription> {
         let (caller, args) = self.split_mutating_request(request)?;
         let name = topic_name(&args.name)?;
-        caller.auth.check(Action::Alter, name.as_str()).map_err(Refusal::from)?;
         let non_zero = |args: u32| (args != 0).then_some(args);
+        let alters_shape = args.partitions != 0 || args.replication_factor != 0;
+        let alters_settings = args.settings.as_ref().is_some_and(|it| !it.values.is_empty());
+        for action in Action::alterations(alters_shape, alters_settings) {
+            caller.auth.check(action, name.as_str()).map_err(Refusal::from)?;
+        }
         let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
         check_internal_change(&caller.auth, &catalogue, &name, &args)?;
         let has = catalogue.topics.get(&name).map(|topic| topic.partitions.len() as u32);
@@ -278,9 +286,18 @@ impl pb::admin_server::Admin for AdminService {
 
     async fn cluster_status(
         &self,
-        _: Request<pb::ClusterStatusRequest>,
+        request: Request<pb::ClusterStatusRequest>,
     ) -> GrpcResult<pb::ClusterStatus> {
+        let auth = CallerAuthorizer::of(request.extensions());
+        let before = self.view.control.catalogue_with_restoring();
         let mut status = health::status(&self.view, &*self.health);
+        // A topic may have been created or deleted meanwhile.
+        let after = self.view.control.catalogue_with_restoring();
+        for catalogue in
+            [&after].into_iter().chain((!Arc::ptr_eq(&before, &after)).then_some(&before))
+        {
+            HiddenTopics::of(catalogue, &auth).map_err(Refusal::from)?.hide_in_status(&mut status);
+        }
         status.backup_age_ms = self.backups.as_ref().and_then(|backups| backups.api.age_ms());
         Ok(Response::new(status))
     }
@@ -425,14 +442,22 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::FinishUpgradeRequest>,
     ) -> GrpcResult<pb::FinishUpgradeResponse> {
-        let (caller, _) = self.split_mutating_request(request)?;
-        let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
-        if let Some(protocol) = catalogue.protocol_to_raise() {
-            self.change(&caller, Command::RaiseProtocol { protocol }).await?;
-            return Ok(Response::new(pb::FinishUpgradeResponse { protocol }));
-        }
-        nodes::check_all_upgraded(&catalogue)?;
-        Ok(Response::new(pb::FinishUpgradeResponse { protocol: catalogue.protocol }))
+        Ok(Response::new(self.finish(request).await?))
+    }
+
+    async fn check_upgrade(
+        &self,
+        request: Request<pb::CheckUpgradeRequest>,
+    ) -> GrpcResult<pb::UpgradeCheck> {
+        let auth = CallerAuthorizer::of(request.extensions());
+        Ok(Response::new(self.check_upgrade_obstacles(&auth).await?))
+    }
+
+    async fn list_access_uses(
+        &self,
+        _: Request<pb::ListAccessUsesRequest>,
+    ) -> GrpcResult<pb::AccessUses> {
+        Ok(Response::new(self.local_uses().await?))
     }
 
     async fn get_access(
@@ -450,18 +475,22 @@ impl pb::admin_server::Admin for AdminService {
     ) -> GrpcResult<pb::AccessState> {
         use pb::change_access_request::Change;
         let (caller, args) = self.split_mutating_request(request)?;
+        let needs_confirmation = args.change == Some(Change::Switch(true)) && !args.force;
         let change = match args.change {
             Some(Change::Add(text)) => {
                 AccessChange::Add(blocking(move || new_policy(&text)).await?)
             }
             Some(Change::Remove(text)) => {
-                AccessChange::Remove(blocking(move || policy(&text)).await?)
+                let catalogue = self.view.control.catalogue();
+                let reading = move || removed_policy(&text, &catalogue.access.policy);
+                AccessChange::Remove(blocking(reading).await?)
             }
             Some(Change::Load(text)) => {
                 AccessChange::Load(blocking(move || new_policy(&text)).await?)
             }
             Some(Change::Switch(on)) => {
                 if on {
+                    self.check_nodes_have_proof(&caller.auth)?;
                     check_not_locked_out(
                         &caller.auth,
                         &self.view.control.catalogue().access.policy,
@@ -478,7 +507,11 @@ impl pb::admin_server::Admin for AdminService {
         // The change should be in effect, at least on this node, by the time the client gets its response.
         let generation = self.view.control.catalogue().access.generation;
         caller.auth.wait_for_policy(generation, APPLY_TIMEOUT).await;
-        Ok(Response::new(self.access(&caller.auth).await))
+        if needs_confirmation {
+            self.confirm_enforcement().await?;
+        }
+        let is_confirmed = needs_confirmation.then_some(true);
+        Ok(Response::new(pb::AccessState { is_confirmed, ..self.access(&caller.auth).await }))
     }
 
     async fn test_access(
@@ -487,6 +520,8 @@ impl pb::admin_server::Admin for AdminService {
     ) -> GrpcResult<pb::TestAccessResponse> {
         let (caller, pb::TestAccessRequest { subject, action, object }) = split_request(request);
         let subject = check_text_length(subject, "subject")?;
+        let subject =
+            read_subject(&subject).map_err(|error| Refusal::invalid(error.to_string()))?;
         let action: Action = action.parse().map_err(|()| {
             let known = Action::ALL.map(Action::name).join(", ");
             Refusal::invalid(format!("there is no such action; the actions are {known}"))
@@ -502,15 +537,15 @@ impl pb::admin_server::Admin for AdminService {
             return Ok(Response::new(test_resource_access(
                 &caller.auth,
                 policy,
-                &subject,
+                subject,
                 action,
                 named,
                 name,
             )?));
         }
-        let speaking = catalogue.access.policy.speaking(&subject, action, &object);
+        let speaking = catalogue.access.policy.speaking(subject, action, &object);
         let is_taken = speaking.iter().any(|rule| rule.effect == Effect::Deny);
-        let decision = match caller.auth.check_as(&subject, action, &object) {
+        let decision = match caller.auth.check_as(subject, action, &object) {
             Err(denied @ duramen_metadata::access::Denied::NotKnownYet { .. }) => {
                 return Err(Refusal::from(denied).into());
             }
@@ -521,7 +556,7 @@ impl pb::admin_server::Admin for AdminService {
             passes: decision.is_ok(),
             refusal: decision.err().map_or_else(String::new, |denied| denied.to_string()),
             rules: speaking.into_iter().map(ToString::to_string).collect(),
-            why: caller.auth.explain_decision(&subject, action, &object),
+            why: caller.auth.explain_decision(subject, action, &object),
         }))
     }
 

@@ -176,6 +176,8 @@ impl AdminServiceFixture {
         let view = ClusterView { control: control.clone() as _, leadership, presence, peers, gate };
         let service = AdminService {
             transactions: None,
+            groups: None,
+            links: PeerConnectionPool::new(None, Default::default()),
             health: Arc::new(AlwaysHealthy),
             view,
             replica_control: acts.clone() as _,
@@ -212,7 +214,7 @@ fn create(name: &str) -> Request<pb::CreateTopicRequest> {
 #[tokio::test]
 async fn an_upgrade_is_finished_when_asked_and_once_all_nodes_run_the_new_version() {
     let cluster = all_alive();
-    let finish = || Request::new(pb::FinishUpgradeRequest {});
+    let finish = || Request::new(pb::FinishUpgradeRequest::default());
     let early = cluster.service.finish_upgrade(finish()).await.unwrap_err();
     for part in ["name-1 (node 1)", "name-2 (node 2)", "name-3 (node 3)", "upgrade them first"] {
         assert!(early.message().contains(part), "{}", early.message());

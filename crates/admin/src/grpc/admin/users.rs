@@ -20,9 +20,10 @@ pub(super) async fn set(
     let (caller, pb::SetUserRequest { name, password }) = admin.split_mutating_request(request)?;
     check_name(&name)?;
     check_password(&password)?;
-    let keys = caller.auth.derive_password_keys(password).await.map_err(Refusal::from)?;
-    let change = alter_user(name, Vec::new(), keys);
     let time = deadline::at_most(admin.wait_max, &caller.metadata);
+    let stored = admin.view.control.users().by_name.get(&name).map(|user| user.keys.clone());
+    let keys = caller.auth.derive_password_keys(password, stored.unwrap_or_default()).await;
+    let change = alter_user(name, Vec::new(), keys.map_err(Refusal::from)?);
     users::change(&*admin.view.control, &caller.auth, change, time).await.map_err(Refusal::from)?;
     Ok(Response::new(pb::SetUserResponse {}))
 }

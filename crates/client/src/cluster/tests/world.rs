@@ -525,6 +525,8 @@ unscripted! {
     check_replicas: CheckReplicasRequest -> ReplicaChecks;
     repair_replica: RepairReplicaRequest -> RepairReplicaResponse;
     finish_upgrade: FinishUpgradeRequest -> FinishUpgradeResponse;
+    check_upgrade: CheckUpgradeRequest -> UpgradeCheck;
+    list_access_uses: ListAccessUsesRequest -> AccessUses;
     get_access: GetAccessRequest -> AccessState;
     change_access: ChangeAccessRequest -> AccessState;
     test_access: TestAccessRequest -> TestAccessResponse;

@@ -426,6 +426,9 @@ pub struct MetadataResponse {
     /// Set for a probe.
     #[prost(message, optional, tag = "41")]
     pub fitness: ::core::option::Option<NodeFitness>,
+    /// Whether the responding node has access control on. Version 0.5.0 does not set it.
+    #[prost(bool, optional, tag = "42")]
+    pub access_control: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MetadataNode {
@@ -2615,6 +2618,7 @@ pub struct ClusterStatus {
     pub protocol: u32,
     #[prost(message, repeated, tag = "6")]
     pub nodes: ::prost::alloc::vec::Vec<NodeStatus>,
+    /// A topic that the caller may not describe has no settings, and is called `(hidden-ID)` in all fields.
     #[prost(message, repeated, tag = "7")]
     pub topics: ::prost::alloc::vec::Vec<TopicDescription>,
     /// True if every node is reachable and healthy, and every partition has a leader and all its replicas.
@@ -2972,13 +2976,74 @@ pub struct RepairReplicaRequest {
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RepairReplicaResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct FinishUpgradeRequest {}
+pub struct FinishUpgradeRequest {
+    /// Finishes despite obstacles.
+    #[prost(bool, tag = "1")]
+    pub force: bool,
+}
 #[derive(serde::Serialize)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FinishUpgradeResponse {
     /// The protocol version that the cluster now uses.
     #[prost(uint32, tag = "1")]
     pub protocol: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CheckUpgradeRequest {}
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UpgradeCheck {
+    /// As in ClusterStatus.
+    #[prost(uint32, tag = "1")]
+    pub protocol: u32,
+    #[prost(uint32, tag = "2")]
+    pub protocol_available: u32,
+    #[prost(message, repeated, tag = "3")]
+    pub obstacles: ::prost::alloc::vec::Vec<UpgradeObstacle>,
+}
+/// Something that would stop working once the upgrade is finished, or that could not be checked.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UpgradeObstacle {
+    #[prost(string, tag = "1")]
+    pub sentence: ::prost::alloc::string::String,
+    /// The shell commands that remove the obstacle, if there are any.
+    #[prost(string, repeated, tag = "2")]
+    pub commands: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListAccessUsesRequest {}
+/// How clients have used a node since it started, as far as the rules of protocol 18 could affect that.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AccessUses {
+    #[prost(message, repeated, tag = "1")]
+    pub permissions: ::prost::alloc::vec::Vec<PermissionUse>,
+    #[prost(message, repeated, tag = "2")]
+    pub provider_accounts: ::prost::alloc::vec::Vec<ProviderAccount>,
+    /// True if the node has dropped uses, because there were too many.
+    #[prost(bool, tag = "3")]
+    pub is_incomplete: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PermissionUse {
+    /// The client. It is empty for a superuser, and * for a stored name whose client is unknown.
+    #[prost(string, tag = "1")]
+    pub subject: ::prost::alloc::string::String,
+    /// A resource and an operation, as in a Kafka-style ACL.
+    #[prost(string, tag = "2")]
+    pub object: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub operation: ::prost::alloc::string::String,
+}
+/// An account of the identity provider that has signed in.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProviderAccount {
+    /// The name without the prefix `oidc:`.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Whether the node's access.admins has that name.
+    #[prost(bool, tag = "2")]
+    pub is_superuser: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetAccessRequest {}
@@ -2997,9 +3062,15 @@ pub struct AccessState {
     /// may apply even while the cluster's policy is not enforced.
     #[prost(string, tag = "4")]
     pub here: ::prost::alloc::string::String,
+    /// Set if the request has turned enforcement on, and all nodes have confirmed that. Version 0.5.0 does not check it.
+    #[prost(bool, optional, tag = "5")]
+    pub is_confirmed: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeAccessRequest {
+    /// Does not wait for the nodes to confirm `switch`.
+    #[prost(bool, tag = "5")]
+    pub force: bool,
     #[prost(oneof = "change_access_request::Change", tags = "1, 2, 3, 4")]
     pub change: ::core::option::Option<change_access_request::Change>,
 }
@@ -3016,7 +3087,8 @@ pub mod change_access_request {
         /// Replaces the whole policy.
         #[prost(string, tag = "3")]
         Load(::prost::alloc::string::String),
-        /// Turns enforcement of the policy on or off.
+        /// Turns enforcement of the policy on or off. If a node does not confirm that it is on, the call fails with
+        /// UNAVAILABLE and the detailed reason UNCONFIRMED, although the change stays.
         #[prost(bool, tag = "4")]
         Switch(bool),
     }
@@ -3656,8 +3728,7 @@ pub mod admin_client {
             crate::wire::unary::decode_response(response)
         }
         /// Switches the cluster to the newest protocol version that all its nodes support. Afterwards no node can be
-        /// downgraded to a release without that version. Without this call, the cluster switches a day after the last node's
-        /// upgrade.
+        /// downgraded to a release without that version. Fails with FAILED_PRECONDITION while CheckUpgrade finds obstacles.
         pub async fn finish_upgrade(
             &mut self,
             request: impl tonic::IntoRequest<super::FinishUpgradeRequest>,
@@ -3668,6 +3739,28 @@ pub mod admin_client {
             let request = crate::wire::unary::erase(request.into_request());
             let path = "/duramen.v1.Admin/FinishUpgrade";
             let method = GrpcMethod::new("duramen.v1.Admin", "FinishUpgrade");
+            let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
+            crate::wire::unary::decode_response(response)
+        }
+        /// Returns what FinishUpgrade would break, and changes nothing.
+        pub async fn check_upgrade(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CheckUpgradeRequest>,
+        ) -> std::result::Result<tonic::Response<super::UpgradeCheck>, tonic::Status> {
+            let request = crate::wire::unary::erase(request.into_request());
+            let path = "/duramen.v1.Admin/CheckUpgrade";
+            let method = GrpcMethod::new("duramen.v1.Admin", "CheckUpgrade");
+            let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
+            crate::wire::unary::decode_response(response)
+        }
+        /// Only for nodes, which call it on each other for CheckUpgrade.
+        pub async fn list_access_uses(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListAccessUsesRequest>,
+        ) -> std::result::Result<tonic::Response<super::AccessUses>, tonic::Status> {
+            let request = crate::wire::unary::erase(request.into_request());
+            let path = "/duramen.v1.Admin/ListAccessUses";
+            let method = GrpcMethod::new("duramen.v1.Admin", "ListAccessUses");
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
@@ -3992,8 +4085,7 @@ pub mod admin_server {
             tonic::Status,
         >;
         /// Switches the cluster to the newest protocol version that all its nodes support. Afterwards no node can be
-        /// downgraded to a release without that version. Without this call, the cluster switches a day after the last node's
-        /// upgrade.
+        /// downgraded to a release without that version. Fails with FAILED_PRECONDITION while CheckUpgrade finds obstacles.
         async fn finish_upgrade(
             &self,
             request: tonic::Request<super::FinishUpgradeRequest>,
@@ -4001,6 +4093,16 @@ pub mod admin_server {
             tonic::Response<super::FinishUpgradeResponse>,
             tonic::Status,
         >;
+        /// Returns what FinishUpgrade would break, and changes nothing.
+        async fn check_upgrade(
+            &self,
+            request: tonic::Request<super::CheckUpgradeRequest>,
+        ) -> std::result::Result<tonic::Response<super::UpgradeCheck>, tonic::Status>;
+        /// Only for nodes, which call it on each other for CheckUpgrade.
+        async fn list_access_uses(
+            &self,
+            request: tonic::Request<super::ListAccessUsesRequest>,
+        ) -> std::result::Result<tonic::Response<super::AccessUses>, tonic::Status>;
         /// Returns the access policy, and whether it is enforced.
         async fn get_access(
             &self,
@@ -4371,6 +4473,32 @@ pub mod admin_server {
                     let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::finish_upgrade(service, request),
+                    );
+                    let options = crate::wire::unary::ServerOptions {
+                        accept_compression: self.accept_compression_encodings,
+                        send_compression: self.send_compression_encodings,
+                        request_bytes_max: self.max_decoding_message_size,
+                        response_bytes_max: self.max_encoding_message_size,
+                    };
+                    crate::wire::unary::serve(handler, options, req)
+                }
+                "/duramen.v1.Admin/CheckUpgrade" => {
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                        self.inner.clone(),
+                        |service, request| <T as Admin>::check_upgrade(service, request),
+                    );
+                    let options = crate::wire::unary::ServerOptions {
+                        accept_compression: self.accept_compression_encodings,
+                        send_compression: self.send_compression_encodings,
+                        request_bytes_max: self.max_decoding_message_size,
+                        response_bytes_max: self.max_encoding_message_size,
+                    };
+                    crate::wire::unary::serve(handler, options, req)
+                }
+                "/duramen.v1.Admin/ListAccessUses" => {
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                        self.inner.clone(),
+                        |service, request| <T as Admin>::list_access_uses(service, request),
                     );
                     let options = crate::wire::unary::ServerOptions {
                         accept_compression: self.accept_compression_encodings,

@@ -14,6 +14,11 @@ impl CallerAuthorizer {
         if self.has_tls() && denied == Denied::nobody() {
             denied = Denied::unauthenticated(NO_CREDENTIALS);
         }
+        // This is how another node confirms that access control is on here, so no client has been denied.
+        if self.is_relayed && self.caller.subject.is_none() && self.origin.2.ends_with("/Metadata")
+        {
+            return denied;
+        }
         if let Some(authenticator) = &self.authenticator {
             authenticator.denials.record_denial(self.origin.1, &denied);
         }

@@ -59,13 +59,14 @@ impl CachedPermissions {
     }
 
     /// Returns the client whose quota to charge, or `None` if another node forwards the requests and has already
-    /// charged them. If the cluster has neither TLS nor a `gossip.key`, any caller can pose as a forwarding node.
+    /// charged them. In an open cluster without TLS or a `gossip.key`, any caller can pose as a forwarding node.
     pub fn client(&self) -> Option<&CallerAuthorizer> {
-        let has_secret = |known: &Arc<Authenticator>| known.proof.is_set();
+        let needs_proof =
+            |known: &Arc<Authenticator>| known.proof.is_set() || known.requires_node_proof();
         let is_client = !self.is_forwarded
             || self.auth.has_certificate
             || self.auth.has_tls()
-            || self.auth.authenticator.as_ref().is_some_and(has_secret);
+            || self.auth.authenticator.as_ref().is_some_and(needs_proof);
         is_client.then_some(&self.auth)
     }
 

@@ -27,8 +27,8 @@ use super::sources::AuthFailureLimiter;
 use arc_swap::ArcSwapOption;
 use duramen_client::wire::peer::PeerProof;
 use duramen_metadata::access::{
-    Action, AuditSink, AuditWriteCounts, BACKUPS, Denied, Gate, Policies, TokenError,
-    truncate_object,
+    AclResourceType, Action, AuditSink, AuditWriteCounts, BACKUPS, Denied, Gate, Policies,
+    TokenError, truncate_object,
 };
 use duramen_metadata::cluster::{OnBehalf, Users};
 use duramen_model::{Caller, Clock, Proof};
@@ -41,9 +41,14 @@ use slog::{Discard, Logger, o};
 use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokens::{AcceptedToken, TokenCache};
 use tokio::sync::Semaphore;
+
+/// What a cluster of several nodes needs for access control.
+pub const NODES_NEED_PROOF: &str = "nodes must prove their identity to each other: give all of \
+    them TLS certificates, or the same gossip.key (openssl rand -hex 32, --gossip-key-file)";
 
 /// The placeholder protocol of requests that this process made itself. No metrics are counted for it.
 static INTERNAL: Protocol = Protocol { name: "internal", methods: &[] };
@@ -92,6 +97,9 @@ pub struct Authenticator {
     /// Whether the ports use TLS. With TLS, another node can authenticate only by certificate, even if certificates are
     /// optional for clients.
     has_tls: bool,
+    /// Whether access control was on when this node last knew. The gate cannot tell: it is also closed while a node joins
+    /// an open cluster, and the node must then accept its peers to learn that.
+    requires_node_proof: AtomicBool,
     clock: Arc<dyn Clock>,
     audit: Option<Arc<dyn AuditSink>>,
     verified_tokens: Mutex<TokenCache>,
@@ -130,6 +138,7 @@ impl Authenticator {
             passwords,
             proof,
             has_tls,
+            requires_node_proof: AtomicBool::new(false),
             clock,
             audit,
             verified_tokens: good,
@@ -181,6 +190,15 @@ impl Authenticator {
         self.gate.is_open()
     }
 
+    /// Sets whether callers must prove that they are nodes even if this node has neither TLS nor a `gossip.key`.
+    pub fn require_node_proof(&self, is_required: bool) {
+        self.requires_node_proof.store(is_required, Ordering::Release);
+    }
+
+    fn requires_node_proof(&self) -> bool {
+        self.requires_node_proof.load(Ordering::Acquire)
+    }
+
     /// Returns the secret with which this node authenticates itself to other nodes.
     pub fn proof(&self) -> &PeerProof {
         &self.proof
@@ -211,6 +229,7 @@ impl Authenticator {
             has_certificate: connection.proof == Proof::Certificate,
             is_client: connection.peer.is_none() || connection.subject.is_some(),
             is_relayed: false,
+            signs_in_again: false,
             origin: Arc::new((peer, protocol, call.into())),
         };
         let proved = match (credentials.password, credentials.authorization) {
@@ -304,6 +323,8 @@ pub struct CallerAuthorizer {
     is_client: bool,
     /// Whether another node makes the request on the caller's behalf.
     is_relayed: bool,
+    /// See [`CallerAuthorizer::signing_in_again`].
+    signs_in_again: bool,
     /// The caller's address, the port's protocol, and the method.
     origin: Arc<(SocketAddr, &'static Protocol, Box<str>)>,
 }
@@ -321,6 +342,7 @@ impl CallerAuthorizer {
             has_certificate: false,
             is_client: true,
             is_relayed: false,
+            signs_in_again: false,
             origin: Arc::new((SocketAddr::from(([0, 0, 0, 0], 0)), &INTERNAL, "".into())),
         })
     }
@@ -366,6 +388,13 @@ impl CallerAuthorizer {
             is_relayed: true,
             ..self
         }
+    }
+
+    /// Makes requests in progress fail with a retriable error when the credentials stop being valid. This suits Kafka's
+    /// clients, which sign in again on a new connection, but take every authorization error as final.
+    #[must_use]
+    pub fn signing_in_again(self) -> Self {
+        Self { signs_in_again: true, ..self }
     }
 
     /// Returns whether another node makes the request on this client's behalf.
@@ -431,12 +460,14 @@ impl CallerAuthorizer {
                     };
                     return Err(self.record_denial(denied, "be a node"));
                 }
-                let has_secret = self
-                    .authenticator
-                    .as_ref()
-                    .is_some_and(|authenticator| authenticator.proof.is_set());
+                let Some(authenticator) = &self.authenticator else { return Ok(()) };
+                let has_secret = authenticator.proof.is_set();
                 if !has_secret && self.caller.subject.is_none() {
-                    return Ok(());
+                    if !authenticator.requires_node_proof() {
+                        return Ok(());
+                    }
+                    let reason = format!("access control is on, so {NODES_NEED_PROOF}");
+                    return Err(self.record_denial(Denied::unauthenticated(reason), "be a node"));
                 }
                 // Without access control, every client has all client permissions, but those do not include calls
                 // between nodes.
@@ -450,12 +481,14 @@ impl CallerAuthorizer {
         }
     }
 
-    /// Returns whether access control is on although nodes have neither certificates nor a shared secret. A leader then
-    /// rejects the requests that other nodes forward.
+    /// Returns whether this node has neither a certificate nor a secret with which nodes prove their identity.
     pub fn lacks_node_authentication(&self) -> bool {
-        self.authenticator.as_ref().is_some_and(|authenticator| {
-            !authenticator.is_open() && !authenticator.has_tls && !authenticator.proof.is_set()
-        })
+        self.authenticator.as_ref().is_some_and(|it| !it.has_tls && !it.proof.is_set())
+    }
+
+    /// Returns whether this node accepts a provider's accounts whose names change when the upgrade from 0.5.0 finishes.
+    pub fn renames_provider_accounts(&self) -> bool {
+        self.authenticator.as_ref().is_some_and(|it| it.token_keys.have_released_names())
     }
 
     fn has_tls(&self) -> bool {
@@ -464,14 +497,24 @@ impl CallerAuthorizer {
 
     fn check_authenticated(&self) -> Result<(), Denied> {
         let Some(authenticator) = &self.authenticator else { return Ok(()) };
-        let known = self
-            .check_credentials_valid()
-            .and_then(|()| authenticator.gate.check_known(&self.caller));
+        let known =
+            self.recheck_credentials().and_then(|()| authenticator.gate.check_known(&self.caller));
         known.map_err(|denied| self.record_denial(denied, "authenticate"))
     }
 
     /// Checks that the request's token or password, if it has one, is still valid.
     fn check_credentials_valid(&self) -> Result<(), Denied> {
+        self.recheck_credentials().map_err(|denied| match denied {
+            Denied::Unauthenticated { message, .. } if self.signs_in_again => Denied::NotKnownYet {
+                subject: self.caller.to_string(),
+                reason: format!("the client must sign in again ({message})"),
+                detailed_reason: None,
+            },
+            denied => denied,
+        })
+    }
+
+    fn recheck_credentials(&self) -> Result<(), Denied> {
         if self.user_generation.is_some() {
             return if self.is_access_control_on() { self.check_user() } else { Ok(()) };
         }
@@ -492,7 +535,11 @@ impl CallerAuthorizer {
             .and_then(|()| authenticator.gate.check(&self.caller, action, object));
         decision.map_err(|denied| {
             self.record_denial(denied, &format!("{action} {}", truncate_object(object)))
-        })
+        })?;
+        if matches!(action, Action::Alter | Action::AlterConfigs) {
+            authenticator.gate.record_use(&self.caller, action, AclResourceType::Topic, object);
+        }
+        Ok(())
     }
 
     /// Returns whether the caller has a permission. A denial is not recorded in the metrics or the audit log.

@@ -1,7 +1,7 @@
-//! Permissions on groups and transactional ids. A name that no ACL matches is open to every client.
+//! Permissions on groups and transactional ids.
 
 use super::CallerAuthorizer;
-use duramen_metadata::access::{Action, Denied, Named};
+use duramen_metadata::access::{AclResourceType, Action, Denied, Named};
 use duramen_model::Caller;
 
 impl CallerAuthorizer {
@@ -13,7 +13,16 @@ impl CallerAuthorizer {
         let decision = self.evaluate_named(action, named, name);
         decision.map_err(|denied| {
             self.record_denial(denied, &format!("{action} {}", named.object(name)))
-        })
+        })?;
+        if let Some(authenticator) = &self.authenticator {
+            authenticator.gate.record_use(
+                &self.caller,
+                action,
+                AclResourceType::Named(named),
+                name,
+            );
+        }
+        Ok(())
     }
 
     /// Returns whether the caller has a permission on a group or transactional id. A denial is neither counted nor
@@ -28,11 +37,12 @@ impl CallerAuthorizer {
         }
     }
 
-    /// Returns whether an ACL explicitly grants the permission on a consumer group or transactional id. Returns `false`
-    /// for a name that is open to every client only because no ACL matches it.
+    /// Returns whether the cluster's policy grants the permission on a consumer group or transactional id. Returns
+    /// `false` for a name that is open to every client.
     pub fn is_granted(&self, action: Action, named: Named, name: &str) -> bool {
         let Some(authenticator) = &self.authenticator else { return false };
-        authenticator.gate.reserves(named, name) && self.evaluate_named(action, named, name).is_ok()
+        authenticator.gate.restricts(named, name)
+            && self.evaluate_named(action, named, name).is_ok()
     }
 
     /// Checks whether `subject`, rather than the caller, would be allowed to perform `action` on a consumer group or a

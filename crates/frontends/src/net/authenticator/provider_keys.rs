@@ -104,15 +104,15 @@ impl ProviderKeys {
         Duration::from_millis(u64::try_from(millis).unwrap_or(0))
     }
 
-    /// Returns why the keys are missing or stale, or `None` if they are recent.
+    /// Returns why the keys are missing, unusable or stale, or `None` if they are recent.
     pub(super) fn problem(&self, now: Timestamp) -> Option<String> {
         let last_error = self.status.borrow().last_error.clone();
         if self.age(now) >= STALE_AGE {
             Some(last_error.unwrap_or_else(|| "no recent fetch has finished".into()))
-        } else if self.keys.load().is_none() {
-            last_error
+        } else if let Some(keys) = &*self.keys.load() {
+            keys.check_usable().err().map(|error| error.to_string())
         } else {
-            None
+            last_error
         }
     }
 
@@ -218,6 +218,19 @@ mod tests {
         install(&keys, &old);
         assert_eq!(keys.verify(&early, NOW), Some(Err(TokenError::UnknownKey)));
         assert_eq!(keys.verify(&token(&new, "bob"), NOW), None, "the key may exist by now");
+    }
+
+    #[test]
+    fn a_set_without_a_usable_key_withdraws_the_earlier_ones_and_is_a_problem_at_once() {
+        let keys = without_keys();
+        let leaked = key("leaked");
+        install(&keys, &leaked);
+        let fingerprint = keys.verify(&token(&leaked, "ada"), NOW).unwrap().unwrap().key;
+        let unsupported = r#"{"keys": [{"kty": "RSA", "alg": "PS256", "n": "AQAB", "e": "AQAB"}]}"#;
+        keys.install(keys.provider().read_keys(unsupported).unwrap(), NOW);
+        assert!(!keys.hold(&fingerprint));
+        assert!(!matches!(keys.verify(&token(&leaked, "ada"), NOW), Some(Ok(_))));
+        assert!(keys.problem(NOW).unwrap().contains("none of them can be used"));
     }
 
     #[test]

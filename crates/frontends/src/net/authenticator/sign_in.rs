@@ -171,15 +171,28 @@ impl CallerAuthorizer {
         let _ = authenticator.gate.watch().wait_for(is_in_force).await;
     }
 
-    /// Derives the keys of a new password for all mechanisms, each with a new salt.
+    /// Derives the keys of a password for all mechanisms. Those of `stored` that fit it are reused, so that setting the
+    /// same password again changes nothing. The others get a new salt.
     ///
     /// # Errors
     /// Fails if too many passwords are already waiting to be hashed.
-    pub async fn derive_password_keys(&self, password: String) -> Result<Vec<SaltedKeys>, Denied> {
+    pub async fn derive_password_keys(
+        &self,
+        password: String,
+        mut stored: Vec<SaltedKeys>,
+    ) -> Result<Vec<SaltedKeys>, Denied> {
         let hash = move || {
-            let keys =
-                |mechanism| SaltedKeys::of_password(mechanism, &password, &random::<SALT_BYTES>());
-            Vec::from(Scram::ALL.map(keys))
+            stored.retain(|keys| keys.accept(&password));
+            for mechanism in Scram::ALL {
+                if stored.iter().all(|keys| keys.mechanism != mechanism) {
+                    stored.push(SaltedKeys::of_password(
+                        mechanism,
+                        &password,
+                        &random::<SALT_BYTES>(),
+                    ));
+                }
+            }
+            stored
         };
         self.require_authenticator()?.passwords.run_serialized(Box::new(hash)).await
     }

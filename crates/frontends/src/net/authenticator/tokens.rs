@@ -40,6 +40,11 @@ impl TrustedTokenKeys {
             || self.file.load().as_ref().is_some_and(|keys| keys.hold(key))
     }
 
+    pub(super) fn have_released_names(&self) -> bool {
+        self.provider.as_ref().is_some_and(|keys| keys.provider().name_claim == ["sub"])
+            || self.file.load().as_ref().is_some_and(|keys| keys.has_released_names())
+    }
+
     /// Verifies a token with the keys of its issuer. Returns `None` if the provider's keys must be fetched first.
     fn verify(&self, token: &str, now: Timestamp) -> Option<Result<VerifiedToken, TokenError>> {
         let error_without_file = match &self.provider {
@@ -64,6 +69,8 @@ pub(super) struct AcceptedToken {
     pub key: KeyFingerprint,
     /// See [`Credentials::is_for_metrics`](super::Credentials::is_for_metrics).
     pub is_for_metrics: bool,
+    /// Whether the caller has the name that 0.5.0 gives it, which ends with the upgrade.
+    pub has_released_name: bool,
 }
 
 /// The tokens whose signatures have been verified. An entry counts only while its key is still trusted.
@@ -122,13 +129,29 @@ impl Authenticator {
         source: IpAddr,
         is_for_metrics: bool,
     ) -> Result<(Arc<str>, AcceptedToken), Denied> {
-        let VerifiedToken { subject, until, key } = self.verify_token(header, source)?;
-        let token = AcceptedToken { until, key, is_for_metrics };
+        let verified = self.verify_token(header, source)?;
+        let released_name = self.released_name(&verified)?;
+        let VerifiedToken { subject, until, key, .. } = verified;
+        let has_released_name = released_name.is_some();
+        let token = AcceptedToken { until, key, is_for_metrics, has_released_name };
+        let subject = released_name.unwrap_or(subject);
         // While the node waits for its policy, a session may begin. Each of its requests is checked again.
         if self.gate.waits_for().is_none() {
             self.check_clock(&subject, &token)?;
         }
         Ok((subject, token))
+    }
+
+    /// Returns the name without a prefix that a provider's account keeps until the upgrade from 0.5.0 is finished.
+    fn released_name(&self, token: &VerifiedToken) -> Result<Option<Arc<str>>, Denied> {
+        let name = token.released_subject.as_ref().filter(|_| !self.gate.is_admin(&token.subject));
+        let Some(name) = name else { return Ok(None) };
+        if self.gate.waits_for_first_policy() {
+            return Err(not_known_yet("its catalogue is not up to date yet".into()));
+        }
+        let Some(rules) = self.gate.released_rules() else { return Ok(None) };
+        rules.record_provider_account(name);
+        Ok(Some(Arc::clone(name)))
     }
 
     /// Checks that a token that was accepted earlier still holds.
@@ -138,6 +161,8 @@ impl Authenticator {
         } else if !self.token_keys.hold(&token.key) {
             let reason = format!("{THE_TOKEN}'s key is not trusted any more: get a new token");
             Denied::token_rejected(reason)
+        } else if token.has_released_name && self.gate.released_rules().is_none() {
+            not_known_yet("the upgrade has changed the names of the provider's accounts".into())
         } else {
             return self.check_clock(subject, token);
         };

@@ -1,7 +1,7 @@
 //! Tests of the effect of Kafka ACLs.
 
 use super::*;
-use Action::{Admin, Alter, Consume, Create, Delete, Describe, Produce};
+use Action::{Admin, Alter, AlterConfigs, Consume, Create, Delete, Describe, Produce};
 
 fn evaluator(text: &str) -> (Policy, Evaluator) {
     let policy: Policy = text.parse().unwrap();
@@ -43,7 +43,7 @@ fn rules_for_topics_and_for_the_cluster_do_not_reach_each_other() {
 }
 
 #[test]
-fn a_rule_for_a_group_restricts_only_the_names_that_it_matches() {
+fn a_group_or_transactional_id_needs_an_acl_or_admin() {
     let (_, evaluator) = evaluator(
         "p, role:shop, group:shop-*, Read\ng, ada, role:shop\np, bob, group:open, All, deny\n\
          p, root, *, admin\np, root, group:shop-eu, Delete, deny\np, ada, transaction:pay, Write",
@@ -54,14 +54,15 @@ fn a_rule_for_a_group_restricts_only_the_names_that_it_matches() {
         ("ada", Delete, "group:shop-eu", false),
         ("bob", Describe, "group:shop-eu", false),
         ("role:shop", Consume, "group:shop-eu", false),
-        ("bob", Consume, "group:shop", true),
+        ("bob", Consume, "group:shop", false),
         ("bob", Consume, "group:open", false),
-        ("ada", Consume, "group:open", true),
+        ("ada", Consume, "group:open", false),
         ("root", Delete, "group:shop-us", true),
+        ("root", Consume, "group:other", true),
         ("root", Delete, "group:shop-eu", false),
         ("ada", Produce, "transaction:pay", true),
         ("bob", Produce, "transaction:pay", false),
-        ("bob", Produce, "transaction:shop-eu", true),
+        ("bob", Produce, "transaction:shop-eu", false),
     ] {
         let (named, name) = Named::split(object).unwrap();
         let is_permitted = evaluator.permits_named(subject, action, named, name);
@@ -82,5 +83,41 @@ fn what_cannot_be_enforced_is_no_rule() {
         "p, a, Read topic:t, *",
     ] {
         assert!(line.parse::<Policy>().is_err(), "{line}");
+    }
+}
+
+#[test]
+fn only_the_native_action_grants_both_kinds_of_alteration() {
+    for (rules, expected) in [
+        ("p, a, topic:t, Alter", [true, false]),
+        ("p, a, topic:t, AlterConfigs", [false, true]),
+        ("p, a, t, alter", [true, true]),
+        ("p, a, topic:t, All", [true, true]),
+        ("p, a, t, *\np, a, topic:t, AlterConfigs, deny", [true, false]),
+        ("p, a, t, *\np, a, topic:t, Alter, deny", [false, true]),
+        ("p, a, topic:t, All\np, a, t, alter, deny", [false, false]),
+    ] {
+        let (policy, evaluator) = evaluator(rules);
+        let both = [Alter, AlterConfigs];
+        assert_eq!(both.map(|it| evaluator.permits("a", it, "t")), expected, "{rules}");
+        assert_eq!(both.map(|it| policy.permits("a", it, "t")), expected, "{rules}");
+    }
+}
+
+#[test]
+fn a_new_subject_may_be_spelled_as_in_kafka_but_must_be_able_to_match() {
+    let kafka = "p, User:bob, t, consume, deny\np, User:*, t, consume\ng, User:ada, role:r";
+    let read = Policy::read_new(kafka).unwrap();
+    assert_eq!(read, kafka.replace("User:", "").parse().unwrap());
+    assert!(read.unmatchable_subjects().is_empty());
+    for subject in ["b*", "User:b*", "role:b*", "CN=bob", "Group:staff", "User:User:bob"] {
+        let text = format!("p, ada, t, consume\np, {subject}, t, consume, deny");
+        let error = Policy::read_new(&text).unwrap_err().to_string();
+        assert!(
+            error.starts_with("line 2: ") && error.contains("would match no client"),
+            "{error}"
+        );
+        let stored: Policy = text.parse().unwrap();
+        assert_eq!(stored.unmatchable_subjects(), [subject].into());
     }
 }

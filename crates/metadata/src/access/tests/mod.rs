@@ -3,6 +3,7 @@
 mod acl;
 mod audit;
 mod random;
+mod released;
 
 use super::*;
 use duramen_model::AUDIT_TOPIC;
@@ -423,6 +424,7 @@ fn both_policies_must_permit_and_an_admin_by_settings_may_always() {
         files: PolicyState::InForce(files),
         admins,
         generation: 1,
+        released: None,
     });
     assert!(may(&gate, "alice", Action::Produce, "log"));
     assert!(!may(&gate, "alice", Action::Consume, "log"));
@@ -490,7 +492,7 @@ fn a_rule_without_effect_can_be_stored_and_is_reported() {
     ] {
         let policy: Policy = rule.parse().unwrap();
         assert!(policy.check().is_ok(), "{rule}: one that is stored is read");
-        assert_eq!(policy.check_applies().is_ok(), counts, "{rule}");
+        assert_eq!(Policy::read_new(&policy.to_string()).is_ok(), counts, "{rule}");
     }
 }
 

@@ -8,6 +8,7 @@ use casbin::function_map::OperatorFunction;
 use casbin::rhai::ImmutableString;
 use casbin::{CoreApi, Enforcer};
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 
 fn names() -> impl Strategy<Value = String> {
     prop_oneof![Just("a".to_owned()), Just("b".to_owned()), Just("c".to_owned())]
@@ -34,6 +35,61 @@ fn policies() -> impl Strategy<Value = Policy> {
     let rules = proptest::collection::btree_set(rule, 0..12);
     let members = proptest::collection::btree_set(member, 0..4);
     (rules, members).prop_map(|(rules, members)| Policy { rules, members })
+}
+
+/// Returns a native or Kafka ACL for any kind of resource.
+fn any_rule(effect: Effect) -> impl Strategy<Value = Rule> {
+    let subject = proptest::sample::select(&["a", "b", "*", "role:x"][..]);
+    let mut permissions = Vec::new();
+    for object in ["*", "t*", "t1"] {
+        let actions = Action::ALL.map(Action::name).into_iter().chain(["*"]);
+        permissions.extend(actions.map(|action| (object.to_owned(), action)));
+    }
+    for kind in ["topic", "group", "transaction", "cluster"] {
+        for pattern in ["*", "t*", "t1"] {
+            permissions.extend(Operation::ALL.map(|(_, name)| (format!("{kind}:{pattern}"), name)));
+        }
+    }
+    permissions.retain(|(object, action)| Rule::read("a", object, action, effect).is_ok());
+    (subject, proptest::sample::select(permissions)).prop_map(move |(subject, (object, action))| {
+        Rule::read(subject, &object, action, effect).unwrap()
+    })
+}
+
+/// Returns the decision on every request of a fixed set.
+fn decisions(rules: impl IntoIterator<Item = Rule>) -> Vec<bool> {
+    let members = [Membership { subject: "a".into(), role: "role:x".into() }].into();
+    let policy = Policy { rules: rules.into_iter().collect(), members };
+    let gate = gate(&policy.to_string());
+    let mut all = Vec::new();
+    for subject in ["a", "b", "c"] {
+        for action in Action::ALL.into_iter().chain([Action::AlterConfigs]) {
+            for name in ["*", "t1", "t2", "u", AUDIT_TOPIC] {
+                all.push(may(&gate, subject, action, name));
+                all.extend(
+                    [Named::Group, Named::Transaction].map(|named| {
+                        gate.check_named(&caller(subject), action, named, name).is_ok()
+                    }),
+                );
+            }
+        }
+    }
+    all
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(18), ..ProptestConfig::with_cases(256) })]
+    #[test]
+    fn removing_an_allow_acl_or_adding_a_deny_acl_permits_nothing_new(
+        allowing in proptest::collection::vec(any_rule(Effect::Allow), 1..8),
+        denying in proptest::collection::vec(any_rule(Effect::Deny), 1..4),
+    ) {
+        let with = |allowing: &[Rule], denying: &[Rule]| decisions([allowing, denying].concat());
+        let before = with(&allowing, &denying[1..]);
+        for after in [with(&allowing[1..], &denying[1..]), with(&allowing, &denying)] {
+            prop_assert!(after.iter().zip(&before).all(|(after, before)| after <= before));
+        }
+    }
 }
 
 /// A casbin model that is equivalent to duramen's built-in ACL evaluation.

@@ -8,7 +8,7 @@ mod jwk;
 mod oidc;
 mod provider;
 
-pub use oidc::IdentityProvider;
+pub use oidc::{IdentityProvider, PROVIDER_PREFIX};
 
 use super::policy::is_subject;
 use base64::Engine;
@@ -22,6 +22,7 @@ use ring::rand::{SecureRandom, SystemRandom};
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
@@ -55,6 +56,8 @@ impl Default for RequiredTokenClaims {
 pub struct VerifiedToken {
     /// The name of the caller.
     pub subject: Arc<str>,
+    /// The name that 0.5.0 gives the caller, if that differs. See [`ReleasedRules`](super::ReleasedRules).
+    pub released_subject: Option<Arc<str>>,
     /// The time at which the token stops being accepted: its expiry time plus the leeway for clock skew.
     pub until: Timestamp,
     /// The key that signed the token.
@@ -145,6 +148,9 @@ pub enum TokenError {
     /// The token is not valid yet.
     #[error("{THE_TOKEN} is not valid yet")]
     TooEarly,
+    /// The token was issued for another purpose.
+    #[error("{THE_TOKEN} is an ID, logout or refresh token: send the access token instead")]
+    NoAccessToken,
     /// The subject is not a valid name.
     #[error("{THE_TOKEN}'s subject is not a valid name")]
     Subject,
@@ -177,6 +183,8 @@ pub struct TokenKeys {
     terms: RequiredTokenClaims,
     /// The path of the claim that names the user, or `None` for `sub`.
     name_claim: Option<Vec<String>>,
+    /// Whether the issuer is an identity provider, whose names get a prefix.
+    is_provider: bool,
     /// Whether the key set from which these keys were read also contains private keys.
     with_private: bool,
     /// Whether anyone can download the set, so that no version of it can have an HS256 secret.
@@ -208,6 +216,7 @@ struct UnverifiedJwtHeader {
     alg: String,
     kid: Option<String>,
     crit: Option<IgnoredAny>,
+    typ: Option<Value>,
 }
 
 /// The claims that are checked in a token from any issuer (RFC 7519, sections 2 and 4.1).
@@ -285,16 +294,31 @@ impl TokenKeys {
     /// # Errors
     /// [`TokenKeyFileError`]: the text is not such a set, or none of its keys can be used.
     pub fn read(text: &str, terms: RequiredTokenClaims) -> Result<Self, TokenKeyFileError> {
-        Self::of_set(read_set(text)?, terms)
+        let keys = Self::of_set(read_set(text)?, terms);
+        keys.check_usable().map(|()| keys)
     }
 
-    fn of_set(set: Vec<Jwk>, terms: RequiredTokenClaims) -> Result<Self, TokenKeyFileError> {
+    /// Checks that the set has a key that can verify tokens.
+    ///
+    /// # Errors
+    /// Fails with the reason why the first key is ignored.
+    pub fn check_usable(&self) -> Result<(), TokenKeyFileError> {
+        if !self.keys.is_empty() {
+            return Ok(());
+        }
+        let why = self.ignored_keys.first().map_or("no key has a type (kty)", String::as_str);
+        Err(keys_error(format!("none of them can be used to verify tokens: {why}")))
+    }
+
+    fn of_set(set: Vec<Jwk>, terms: RequiredTokenClaims) -> Self {
         provider::install();
         let mut own = Self {
             keys: Vec::new(),
+            // An OpenID Connect issuer is always such a URL, also if an operator has copied its keys into a file.
+            is_provider: terms.issuer.starts_with("https://"),
             terms,
             name_claim: None,
-            with_private: false,
+            with_private: set.iter().any(|jwk| jwk.d.is_some()),
             is_published: false,
             ignored_keys: Vec::new(),
         };
@@ -306,15 +330,15 @@ impl TokenKeys {
                     continue;
                 }
             };
-            own.with_private |= jwk.d.is_some();
             let mark = KeyFingerprint::of(jwk.kid.as_deref().unwrap_or_default(), algorithm, &key);
             own.keys.push(VerificationKey { kid: jwk.kid, algorithm, key, fingerprint: mark });
         }
-        if own.keys.is_empty() {
-            let why = own.ignored_keys.first().map_or("no key has a type (kty)", String::as_str);
-            return Err(keys_error(format!("none of them can be used to verify tokens: {why}")));
-        }
-        Ok(own)
+        own
+    }
+
+    /// Returns whether 0.5.0 gives this issuer's accounts other names.
+    pub fn has_released_names(&self) -> bool {
+        self.is_provider && self.name_claim.is_none()
     }
 
     /// Returns a message for each key of the set that is not used, with the reason.
@@ -360,9 +384,11 @@ impl TokenKeys {
         segments.check_issuer(&self.terms.issuer)?;
         let mark = self.signer(&head, segments.content, segments.signature)?;
         let ReceivedJwtClaims { sub, aud, exp, nbf } = decode_segment(segments.claims)?;
-        let sub = match &self.name_claim {
+        let claims = decode_segment(segments.claims)?;
+        oidc::check_is_access_token(head.typ.as_ref(), &claims)?;
+        let name = match &self.name_claim {
             None => sub.ok_or(TokenError::MissingClaim("sub"))?,
-            Some(path) => oidc::prefixed_name(&decode_segment(segments.claims)?, path)?,
+            Some(path) => oidc::name_at(&claims, path)?,
         };
         let aud = aud.ok_or(TokenError::MissingClaim("aud"))?;
         let exp = exp.ok_or(TokenError::MissingClaim("exp"))?;
@@ -383,10 +409,18 @@ impl TokenKeys {
         if nbf.is_some_and(|from| now.0.saturating_add(leeway) < at(from)) {
             return Err(TokenError::TooEarly);
         }
-        if !is_subject(&sub) {
+        let prefix = if self.is_provider { PROVIDER_PREFIX } else { "" };
+        let subject = format!("{prefix}{name}");
+        let has_released_name = self.has_released_names();
+        if !is_subject(&subject) || has_released_name && !is_subject(&name) {
             return Err(TokenError::Subject);
         }
-        Ok(VerifiedToken { subject: sub.into(), until: Timestamp(until), key: mark })
+        Ok(VerifiedToken {
+            subject: subject.into(),
+            released_subject: has_released_name.then(|| name.into()),
+            until: Timestamp(until),
+            key: mark,
+        })
     }
 
     /// Returns the token's algorithm, unless this set can never have a key for it.

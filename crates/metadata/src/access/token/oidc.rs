@@ -1,15 +1,18 @@
 //! Parses what an OpenID Connect provider publishes: its discovery document, its keys, and the names in its tokens.
 
 use super::jwk::read_set;
-use super::{
-    RequiredTokenClaims, TokenError, TokenKeyFileError, TokenKeys, TokenSegments, keys_error,
-};
+use super::{RequiredTokenClaims, TokenError, TokenKeyFileError, TokenKeys, TokenSegments};
 use serde::Deserialize;
 use serde_json::Value;
 
-/// The prefix of a name from any claim but `sub`. Users can often choose such a name, and without the prefix one who
-/// is called `root` would get the administrator's permissions.
-const NAME_PREFIX: &str = "oidc:";
+/// The prefix of the names of a provider's accounts. Without it, an account that is called `root` would get the
+/// permissions of the local administrator.
+pub const PROVIDER_PREFIX: &str = "oidc:";
+/// The values of `typ`, in a header or among the claims, that mark a token for another purpose than access.
+const OTHER_TOKEN_TYPES: [&str; 6] =
+    ["id_token+jwt", "logout+jwt", "id", "logout", "refresh", "offline"];
+/// The claims that only ID tokens and logout tokens have.
+const OTHER_TOKEN_CLAIMS: [&str; 3] = ["at_hash", "c_hash", "events"];
 /// The maximum length of a provider's text that an error quotes.
 const QUOTED_CHARS_MAX: usize = 200;
 
@@ -62,17 +65,17 @@ impl IdentityProvider {
     }
 
     /// Parses the provider's key set. Symmetric and private keys are ignored, because anyone can download them and
-    /// sign tokens.
+    /// sign tokens. The result may have no usable key, and then still withdraws all earlier ones.
     ///
     /// # Errors
-    /// The text is not a key set, or none of its keys can be used.
+    /// The text is not a key set.
     pub fn read_keys(&self, text: &str) -> Result<TokenKeys, TokenKeyFileError> {
-        let mut set = read_set(text)?;
-        set.retain(|jwk| jwk.kty != "oct" && jwk.d.is_none());
-        if set.is_empty() {
-            return Err(keys_error("none of them is a public key"));
-        }
-        let mut keys = TokenKeys::of_set(set, self.required_claims.clone())?;
+        let set = read_set(text)?.into_iter();
+        let (public, secret): (_, Vec<_>) =
+            set.partition(|jwk| jwk.kty != "oct" && jwk.d.is_none());
+        let mut keys = TokenKeys::of_set(public, self.required_claims.clone());
+        keys.ignored_keys.extend(secret.iter().map(|_| "a key is not public".to_owned()));
+        keys.is_provider = true;
         keys.is_published = true;
         if self.name_claim != ["sub"] {
             keys.name_claim = Some(self.name_claim.clone());
@@ -90,12 +93,29 @@ impl IdentityProvider {
 }
 
 /// Returns the user's name from the claim at `path`.
-pub(super) fn prefixed_name(claims: &Value, path: &[String]) -> Result<String, TokenError> {
+pub(super) fn name_at(claims: &Value, path: &[String]) -> Result<String, TokenError> {
     let claim = path.iter().try_fold(claims, |object, name| object.get(name));
     match claim.and_then(Value::as_str) {
         None | Some("") => Err(TokenError::MissingName),
-        Some(name) => Ok(format!("{NAME_PREFIX}{name}")),
+        Some(name) => Ok(name.to_owned()),
     }
+}
+
+/// Rejects the other kinds of token that a provider signs. Their audience is a client's id, which can equal ours.
+pub(super) fn check_is_access_token(
+    header_type: Option<&Value>,
+    claims: &Value,
+) -> Result<(), TokenError> {
+    let is_other = |kind: &str| {
+        let subtype = kind.rsplit('/').next().unwrap_or(kind);
+        OTHER_TOKEN_TYPES.iter().any(|other| other.eq_ignore_ascii_case(subtype))
+    };
+    let kinds = [header_type, claims.get("typ"), claims.get("token_use")];
+    let has_other_type = kinds.into_iter().flatten().filter_map(Value::as_str).any(is_other);
+    if has_other_type || OTHER_TOKEN_CLAIMS.iter().any(|name| claims.get(name).is_some()) {
+        return Err(TokenError::NoAccessToken);
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -120,8 +140,8 @@ mod tests {
         let provider = provider("sub");
         let secret = SigningKeys::generate(TokenSigningAlgorithm::Hs256, "k1").unwrap();
         let pair = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "k2").unwrap();
-        assert!(provider.read_keys(&secret.for_nodes()).is_err());
-        assert!(provider.read_keys(&pair.text()).is_err());
+        assert!(provider.read_keys(&secret.for_nodes()).unwrap().check_usable().is_err());
+        assert!(provider.read_keys(&pair.text()).unwrap().check_usable().is_err());
         let both = SigningKeys::merge_sets(vec![secret, pair]).unwrap();
         assert!(!provider.read_keys(&both.for_nodes()).unwrap().hold_a_secret());
     }
@@ -140,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn every_name_claim_but_sub_gets_a_prefix() {
+    fn every_name_claim_gets_a_prefix() {
         let key = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "k1").unwrap();
         let now = Timestamp(1_700_000_000_000);
         let claims = provider("sub").required_claims;
@@ -149,7 +169,7 @@ mod tests {
             let keys = provider(claim).read_keys(&key.for_nodes()).unwrap();
             keys.verify(&token, now).map(|verified| verified.subject.to_string())
         };
-        assert_eq!(name_from("sub").unwrap(), "root");
+        assert_eq!(name_from("sub").unwrap(), "oidc:root");
         assert_eq!(name_from("aud").unwrap(), "oidc:duramen");
         assert_eq!(name_from("exp"), Err(TokenError::MissingName));
         assert_eq!(name_from("email"), Err(TokenError::MissingName));
@@ -176,8 +196,8 @@ mod tests {
             for name in path.iter().rev() {
                 claims = Value::Object([(name.clone(), claims)].into_iter().collect());
             }
-            prop_assert_eq!(prefixed_name(&claims, &path).unwrap(), "oidc:ada");
-            prop_assert_eq!(prefixed_name(&claims, &path[1..]), Err(TokenError::MissingName));
+            prop_assert_eq!(name_at(&claims, &path).unwrap(), "ada");
+            prop_assert_eq!(name_at(&claims, &path[1..]), Err(TokenError::MissingName));
         }
     }
 }

@@ -253,6 +253,40 @@ fn an_ed25519_key_goes_by_both_names_of_its_algorithm() {
 
 /// The keys and signatures in this test were generated with OpenSSL.
 #[test]
+fn an_id_or_logout_token_is_no_access_token() {
+    let outcome = |typ: &str, more_claims: &str| {
+        let head = format!(r#"{{"alg":"HS256","typ":"{typ}"}}"#);
+        let (keys, token) = foreign("", &head, &CLAIMS.replace('}', &format!("{more_claims}}}")));
+        proven(&keys, &token).err()
+    };
+    for (typ, claims) in [("JWT", r#","typ":"Bearer""#), ("at+jwt", r#","token_use":"access""#)] {
+        assert_eq!(outcome(typ, claims), None);
+    }
+    for (typ, claims) in [
+        ("logout+jwt", ""),
+        ("application/Logout+JWT", ""),
+        ("JWT", r#","typ":"ID""#),
+        ("JWT", r#","token_use":"id""#),
+        ("JWT", r#","at_hash":"x""#),
+        ("JWT", r#","events":{}"#),
+    ] {
+        assert_eq!(outcome(typ, claims), Some(TokenError::NoAccessToken), "{typ} {claims}");
+    }
+}
+
+#[test]
+fn a_providers_account_has_a_prefix_also_if_its_keys_come_from_a_file() {
+    let secret = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "k1").unwrap();
+    let terms = RequiredTokenClaims { issuer: "https://login".into(), ..Default::default() };
+    let keys = TokenKeys::read(&secret.for_nodes(), terms.clone()).unwrap();
+    let verified = keys.verify(&token_of(&secret, &terms), NOW).unwrap();
+    assert_eq!(
+        (&*verified.subject, verified.released_subject),
+        ("oidc:alice", Some("alice".into()))
+    );
+}
+
+#[test]
 fn tokens_of_identity_providers_are_verified() {
     const MODULUS: &str = "udG5zdbqGcEdqmF8-z13V4KenS-VeotVft23m_i2qd_D7OyObb-JLYudNgBxBGFxkr6zswPnxuB15aWP3ioTkkbrbj\
         lUkvBDh9lE7pn9nKd7DZT6BPitG99a5cKl1cbzjnKjSQ5pccRuwzJ4O1pincX1EWBiFlUy-o_9pjQ7NeNgrXi_g2Qt\

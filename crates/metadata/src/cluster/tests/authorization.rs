@@ -219,3 +219,27 @@ fn a_change_that_locks_out_all_administrators_leaves_no_trace() {
         assert_eq!(log.replay.catalogue(), before.as_ref());
     }
 }
+
+#[test]
+fn a_change_of_settings_needs_alter_configs_only_from_protocol_18_on() {
+    let mut log =
+        CatalogueLogFixture::founded_by(NodeReport { protocol_max: 17, ..node_self(1, None) });
+    log.policy("p, root, *, *\np, scaler, topic:log, Alter\np, tuner, topic:log, AlterConfigs");
+    log.switch(true);
+    let alter = |partitions, settings: &[(&str, &str)]| Command::AlterTopic {
+        name: duramen_model::TopicName::new("log").unwrap(),
+        partitions,
+        replication_factor: None,
+        settings: TopicSettings(settings.iter().map(|it| (it.0.into(), it.1.into())).collect()),
+    };
+    let outcomes = |log: &mut CatalogueLogFixture, partitions| {
+        ["scaler", "tuner"].map(|subject| {
+            [alter(Some(partitions), &[]), alter(None, &[("retention_age", "1d")])]
+                .map(|command| kind(log.fold(command, by(subject))) != Some(RejectionKind::Denied))
+        })
+    };
+    assert_eq!(outcomes(&mut log, 2), [[true, true], [true, true]]);
+    log.fold(Command::Register(node_self(1, None)), None).unwrap();
+    log.fold(Command::RaiseProtocol { protocol: 18 }, None).unwrap();
+    assert_eq!(outcomes(&mut log, 3), [[true, false], [false, true]]);
+}

@@ -6,10 +6,12 @@ mod moves;
 
 use super::AdminService;
 use super::arguments::AdminCaller;
+use super::hidden_topics::HiddenTopics;
 use crate::users;
 use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::grpc::{GrpcResult, deadline};
+use duramen_frontends::net::authenticator::CallerAuthorizer;
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::cluster::options::OptionChange;
 use duramen_metadata::cluster::overrides::PlacementChange;
@@ -72,10 +74,18 @@ impl pb::placement_server::Placement for AdminService {
 
     async fn list_moves(
         &self,
-        _: Request<pb::ListMovesRequest>,
+        request: Request<pb::ListMovesRequest>,
     ) -> GrpcResult<pb::ListMovesResponse> {
         self.confirm_placement().await?;
-        Ok(Response::new(pb::ListMovesResponse { moves: moves::describe(self, None).await }))
+        let auth = CallerAuthorizer::of(request.extensions());
+        let catalogue = self.view.control.catalogue_with_restoring();
+        let hidden = HiddenTopics::of(&catalogue, &auth).map_err(Refusal::from)?;
+        let mut moves = moves::describe(self, None).await;
+        for pb::PartitionMove { topic, blocked, .. } in &mut moves {
+            hidden.hide_in(topic);
+            hidden.hide_in(blocked);
+        }
+        Ok(Response::new(pb::ListMovesResponse { moves }))
     }
 
     async fn cancel_leave(
