@@ -187,6 +187,7 @@ test("read every partition and reset a group from either node", async ({ page, n
   await nodes.fill("--replication-factor 1");
   nodes.env.DURAMEN_TOKEN = nodes.token("root");
   nodes.protect();
+  nodes.run("acl add alice group:billing Read");
   /** @type {{replicas: {node: number}[]}[]} */
   const placed = JSON.parse(nodes.run("topic describe orders --json")).partitions;
   expect(new Set(placed.map(({ replicas }) => replicas[0].node)).size).toBe(2);

@@ -112,6 +112,7 @@ test("a certificate signs in, and its permissions hold at other nodes", async ({
     nodes.run(`consume ${topic} --group billing --count 1`);
   }
   nodes.protect();
+  nodes.run("acl add alice group:billing Describe");
   const [certPath, keyPath] = ["client.pem", "client-key.pem"].map((file) =>
     join(nodes.directory, "duramen-tls/clients/alice", file),
   );
