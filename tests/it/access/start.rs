@@ -33,7 +33,7 @@ fn acl_on_names_a_node_that_is_down_and_that_node_holds_clients_back_at_its_star
             assert!(!output.status.success(), "{output:?}");
             let error = String::from_utf8_lossy(&output.stderr);
             output.status.code() == Some(69)
-                && error.contains(&format!("confirmed that: {away} may"))
+                && error.contains(&format!("if it was off, {away} may"))
         });
     }
     until("--force succeeds", || run(&[&command[..], &["--force"]].concat(), b"").status.success());
