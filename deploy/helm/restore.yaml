@@ -32,7 +32,7 @@ spec:
       containers:
         - name: restore
           image: registry.example.net/duramen:v1 # change
-          args: [restore, "s3://backups/duramen", --data-dir=/data/node] # change the URL
+          args: [restore, "s3://backups/duramen", --data-dir=/data/node] # change the URL; add --cluster-id if it has several
           env:
             - {name: AWS_REGION, value: eu-west-1} # change, or set AWS_ENDPOINT_URL
             - {name: AWS_CA_BUNDLE, value: /bucket/ca.crt}

@@ -97,20 +97,27 @@ fn files_to_read<'p>(
         files.extend(partition.files.iter().map(|file| (at, file)));
     }
     let mut bytes_left = match read_back {
-        ReadBack::Marked => 0,
+        ReadBack::Marked | ReadBack::InTurn { .. } => 0,
         ReadBack::Sample => {
             let first = uuid::Uuid::new_v4().as_fields().0 as usize % files.len().max(1);
             files.rotate_left(first);
             SAMPLE_BYTES
         }
-        ReadBack::All => u64::MAX,
+        ReadBack::Reused | ReadBack::All => u64::MAX,
     };
     files.retain(|&(at, file)| {
-        let is_sampled = bytes_left > 0;
+        let is_sampled = bytes_left > 0 || has_turn(file, read_back);
         bytes_left = bytes_left.saturating_sub(file.bytes.max(SAMPLED_FILE_BYTES_MIN));
         is_sampled || listing.position(&damage_mark_key(&partitions[at], file)).is_some()
     });
     files
+}
+
+/// Returns whether a file's daily turn has come. Its checksum chooses the time of day.
+fn has_turn(file: &StoredFile, read_back: ReadBack) -> bool {
+    const DAY_SECONDS: u64 = 24 * 60 * 60;
+    let ReadBack::InTurn { from, seconds } = read_back else { return false };
+    (u64::from(file.crc) + DAY_SECONDS - from % DAY_SECONDS) % DAY_SECONDS < seconds
 }
 
 pub(super) fn damage_mark_key(partition: &Partition, file: &StoredFile) -> String {

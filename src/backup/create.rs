@@ -38,7 +38,11 @@ pub async fn create(
 ) -> Result<Manifest, BackupError> {
     let mut attempts =
         BackupRetryState { source: source.clone(), progress, attempts_left: ATTEMPTS_MAX };
-    let cluster = attempts.hold().await?;
+    let mut cluster = attempts.hold().await?;
+    let location = location_id(store);
+    if source.run.expects_earlier_backups {
+        check_not_gone(store, &mut cluster).await?;
+    }
     let held_at = Instant::now();
     let cluster_id = cluster.cluster_id.clone();
     let copy = async |to: BackupDestination<'_>, stored| {
@@ -52,7 +56,8 @@ pub async fn create(
     let published = async |manifest: &Manifest, mut cluster: ClusterRetentionHold| {
         let backup = manifest.name.clone();
         let taken_ms = manifest.taken_ms;
-        let finish = pb::HoldRequest { backup, taken_ms, ..hold_request(pb::HoldStep::Finish) };
+        let finish =
+            pb::HoldRequest { backup, taken_ms, location, ..hold_request(pb::HoldStep::Finish) };
         if let Err(error) = cluster.step(&finish).await {
             progress.add_warning(format!("a node was not notified of the backup: {error}"));
         }
@@ -67,6 +72,30 @@ pub async fn create(
         published,
     ))
     .await
+}
+
+/// Returns the number by which nodes remember a store's URL.
+fn location_id(store: &Store) -> u64 {
+    let digest = ring::digest::digest(&ring::digest::SHA256, store.name("").as_bytes());
+    digest.as_ref()[..8].iter().fold(0, |all, byte| all << 8 | u64::from(*byte))
+}
+
+/// Fails if the store is empty although a node remembers a backup there, as happens if its disk is not mounted.
+async fn check_not_gone(
+    store: &Store,
+    cluster: &mut ClusterRetentionHold,
+) -> Result<(), BackupError> {
+    match super::names(store).await {
+        Ok(names) if !names.is_empty() => return Ok(()),
+        Err(BackupError::Store(error)) if error.is_missing_store() => {}
+        listed => drop(listed?),
+    }
+    let check =
+        pb::HoldRequest { location: location_id(store), ..hold_request(pb::HoldStep::Check) };
+    if cluster.step(&check).await?.iter().any(|response| response.knows_location) {
+        return Err(BackupError::EarlierBackupsGone { place: store.name("") });
+    }
+    Ok(())
 }
 
 struct BackupRetryState<'m> {

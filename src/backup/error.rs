@@ -35,6 +35,9 @@ pub enum BackupError {
     /// The store has no complete backup.
     #[error("there is no backup in {place}")]
     NoBackup { place: String },
+    /// The store has no backup, although the cluster was backed up to its URL before.
+    #[error("the cluster's earlier backups in {place} are gone")]
+    EarlierBackupsGone { place: String },
     /// The store has no complete backup of this name.
     #[error("there is no backup {name:?} in {place}")]
     Unknown { name: String, place: String },

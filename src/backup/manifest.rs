@@ -4,7 +4,7 @@ use super::kafka::TopicSelection;
 use super::layout::{DATA, is_file_name, is_name};
 use bytes::Bytes;
 use duramen_metadata::cluster::{Catalogue, CatalogueRecord, Users};
-use duramen_model::{Offset, TopicId, TopicName};
+use duramen_model::{Offset, Timestamp, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -121,6 +121,13 @@ pub enum Unreadable {
     Newer,
     /// The manifest is damaged. The description of the damage never quotes the manifest's content.
     Damaged(String),
+}
+
+impl StoredFile {
+    /// Returns the newest timestamp of the file's records, which is part of its name.
+    pub fn newest(&self) -> Option<Timestamp> {
+        self.name.split('-').nth(2)?.parse().ok().map(Timestamp)
+    }
 }
 
 impl Partition {

@@ -25,6 +25,8 @@ pub struct BackupRunOptions {
     pub series: Option<String>,
     /// Limits the rate at which records are read from the cluster.
     pub limiter: Arc<ByteRateLimiter>,
+    /// Whether to fail if the store holds no backup, although the cluster remembers one at its URL.
+    pub expects_earlier_backups: bool,
 }
 
 /// Selects the files of a backup that are read from the store to verify their contents.
@@ -35,6 +37,15 @@ pub enum ReadBack {
     Marked,
     /// The marked files, and a random sample of the other reused files.
     Sample,
+    /// The marked files, and the reused files whose daily turn comes within `seconds` from the Unix time `from`.
+    InTurn {
+        /// In seconds.
+        from: u64,
+        /// A day or more selects all reused files.
+        seconds: u64,
+    },
+    /// All reused files.
+    Reused,
     /// All files, including the new ones.
     All,
 }

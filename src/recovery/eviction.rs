@@ -1,5 +1,5 @@
-//! Stops a node for good once it learns that a recovery has given it up. Two such nodes could otherwise form the old
-//! majority of a partition, and acknowledge records that the cluster never sees.
+//! Stops a node for good once it learns that it would otherwise act as a second cluster, and acknowledge records that
+//! the real one never sees. A marker in its data directory keeps it from starting again.
 
 use crate::log::disk::Disk;
 use crate::log::{LogError, Priority};
@@ -7,6 +7,9 @@ use crate::replicas::partition::SharedReplicaDeps;
 use crate::replicas::{Partitions, files};
 use crate::tree::{NodeError, task};
 use duramen_api::control::{ControlApi, until_catalogue};
+use duramen_api::presence::{OtherClusters, PresenceBoard};
+use duramen_metadata::cluster::Catalogue;
+use duramen_model::TERM_STEP;
 use duramen_ops::data_dir::DataDirError;
 use duramen_supervision::Supervisor;
 use futures_util::future::join;
@@ -14,26 +17,62 @@ use slog::warn;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The empty file that marks the data directory of a node that was given up.
-const MARKER: &str = "LOST";
+/// The reason why a node must not run on its data directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Eviction {
+    /// A recovery has given the node up. Two such nodes could form the old majority of a partition.
+    Lost,
+    /// The node is the only member of its cluster, and stands in the place of another cluster's member.
+    Displaced,
+}
 
-/// Rejects the data directory of a node that was given up. Blocks on disk I/O.
+impl Eviction {
+    const fn marker(self) -> &'static str {
+        match self {
+            Self::Lost => "LOST",
+            Self::Displaced => "SECOND_CLUSTER",
+        }
+    }
+
+    const fn reason(self) -> &'static str {
+        match self {
+            Self::Lost => {
+                "this node was given up as lost by `duramen cluster recover`, and must never run on this \
+                 data directory again: start it with an empty one to join as a new node; `duramen \
+                 recover` can still read the old one"
+            }
+            Self::Displaced => {
+                "this directory holds a cluster of one node, but the node's address or its join \
+                 addresses belong to another cluster: mount the right disk, or start it with --join on \
+                 an empty directory; if it is meant to be a separate cluster, change those addresses, \
+                 and delete the file SECOND_CLUSTER"
+            }
+        }
+    }
+}
+
+/// Fails if a node was evicted while it ran on this directory.
 pub(crate) fn check_directory(disk: &dyn Disk, data_dir: &Path) -> Result<(), NodeError> {
-    let marker = data_dir.join(MARKER);
-    if disk.exists(&marker).map_err(|source| DataDirError::at(marker, source))? {
-        return Err(LogError::InvalidOption { field: "data_dir", reason: reason() }.into());
+    for eviction in [Eviction::Lost, Eviction::Displaced] {
+        let marker = data_dir.join(eviction.marker());
+        if disk.exists(&marker).map_err(|source| DataDirError::at(marker, source))? {
+            let reason = eviction.reason().into();
+            return Err(LogError::InvalidOption { field: "data_dir", reason }.into());
+        }
     }
     Ok(())
 }
 
+/// Starts the task that waits for an eviction. `is_new` says whether the node has started on an empty directory.
 pub(crate) fn spawn(
     root: &Supervisor,
     context: SharedReplicaDeps,
     partitions: Partitions,
-    control: Arc<dyn ControlApi>,
+    (control, presence): (Arc<dyn ControlApi>, PresenceBoard),
+    is_new: bool,
 ) {
     task::spawn_fatal(root, "eviction", move || {
-        run(context.clone(), partitions.clone(), Arc::clone(&control))
+        run(context.clone(), partitions.clone(), Arc::clone(&control), presence.clone(), is_new)
     });
 }
 
@@ -41,23 +80,36 @@ async fn run(
     context: SharedReplicaDeps,
     partitions: Partitions,
     control: Arc<dyn ControlApi>,
+    presence: PresenceBoard,
+    is_new: bool,
 ) -> String {
-    until_catalogue(&*control, |_| control.is_given_up()).await;
     let SharedReplicaDeps { disk, space, settings, logger, .. } = context;
-    let write = move || files::create_empty(&*disk, &settings.data_dir, MARKER);
+    let mut others = presence.other_clusters();
+    let eviction = tokio::select! {
+        _ = until_catalogue(&*control, |_| control.is_given_up()) => Eviction::Lost,
+        Ok(others) = others.wait_for(|others| {
+            control.has_loaded() && is_displaced(&control.catalogue(), others, is_new)
+        }) => {
+            warn!(logger, "this node has met another cluster"; "clusters" => ?*others);
+            Eviction::Displaced
+        }
+    };
+    let write = move || files::create_empty(&*disk, &settings.data_dir, eviction.marker());
     let written = task::blocking(move || space.using_ballast(Priority::Freeing, write));
     // The replicas stop first, because the ports would keep serving their open requests for a grace period.
     if let (Err(error), ()) = join(written, partitions.stop_all()).await {
         warn!(logger, "the loss cannot be recorded: do not restart this node on its data directory";
-            "file" => MARKER, "error" => %error);
+            "file" => eviction.marker(), "error" => %error);
     }
-    reason()
+    eviction.reason().into()
 }
 
-fn reason() -> String {
-    String::from(
-        "this node was given up as lost by `duramen cluster recover`, and must never run on this data directory \
-         again: start it with an empty one to join as a new node; `duramen recover` can still read \
-         the old one",
-    )
+/// Returns whether a node's cluster has arisen by accident.
+///
+/// A stranger must not be able to stop a cluster. So a caller counts only against a cluster that was founded by this
+/// process, and nothing counts against one that has had other members, or that an operator has restored.
+fn is_displaced(catalogue: &Catalogue, others: &OtherClusters, is_new: bool) -> bool {
+    let is_alone = catalogue.nodes.len() == 1;
+    let is_restored = catalogue.controller.term.0 >= TERM_STEP;
+    is_alone && !is_restored && (others.at_seed.is_some() || is_new && others.calling.is_some())
 }

@@ -21,7 +21,14 @@ impl<'c> PlannedReplicas<'c> {
                 planned.placements.insert(group, placement);
                 if let Some(&replica) = placement.on(me) {
                     let settings = &topic.settings;
-                    let hosted = Hosted { topic: name, group, partition, replica, settings };
+                    let hosted = Hosted {
+                        topic: name,
+                        group,
+                        partition,
+                        replica,
+                        settings,
+                        replication_factor: topic.replication_factor,
+                    };
                     planned.wanted.insert(replica.id, hosted);
                 }
             }

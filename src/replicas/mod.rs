@@ -289,7 +289,8 @@ impl Partitions {
                 }
                 Some(_) if !has_loaded => {}
                 Some(hosted) => {
-                    let settings = hosted.settings.for_replica(catalogue.protocol);
+                    let settings =
+                        hosted.settings.for_replica(hosted.replication_factor, catalogue.protocol);
                     changed.extend(ReplicaSettingsChange::of(local, settings));
                 }
             }

@@ -58,7 +58,7 @@ pub(crate) fn plan_from(hosted: &Hosted<'_>, catalogue: &Catalogue) -> ReplicaSt
         topic_partition: Some((hosted.topic.clone(), hosted.partition)),
         replica_id: id,
         initial_voters: founders,
-        settings: hosted.settings.for_replica(catalogue.protocol),
+        settings: hosted.settings.for_replica(hosted.replication_factor, catalogue.protocol),
         rebuilt_by: None,
     }
 }

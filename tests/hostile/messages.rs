@@ -116,7 +116,10 @@ fn admin() -> Vec<Said> {
         ),
         ("/duramen.v1.Admin/ListTopics", Vec::new()),
         ("/duramen.v1.Admin/ClusterStatus", Vec::new()),
-        ("/duramen.v1.Admin/LeaveNode", pb::LeaveNodeRequest { node: name() }.encode_to_vec()),
+        (
+            "/duramen.v1.Admin/LeaveNode",
+            pb::LeaveNodeRequest { node: name(), force: true }.encode_to_vec(),
+        ),
         ("/duramen.v1.Admin/ReplaceNode", replace.encode_to_vec()),
         (
             "/duramen.v1.Admin/RemoveNode",

@@ -144,11 +144,13 @@ fn plain_lines_stay_bytes_with_a_note_for_each_surprise() {
     let directory = tempfile::tempdir().unwrap();
     let node = Binary::start(directory.path());
     let file = "\u{feff}ada\t1\r\nbob\t2\r\n".as_bytes();
-    let told = ends(0, &node, "produce log --key-separator \\t", file);
-    for part in ["byte-order mark", "line 1 ends with CRLF", "$'\\t'"] {
+    let told = ends(0, &node, "produce log", file);
+    for part in ["byte-order mark", "line 1 ends with CRLF"] {
         assert_eq!(told.matches(part).count(), 1, "{told}");
     }
     assert_eq!(call(&node, "consume log --format raw", b"").stdout, file);
+    let told = ends(0, &node, "produce log --key-separator \\t", file);
+    assert_eq!(told.matches("$'\\t'").count(), 1, "{told}");
     assert!(ends(0, &node, "produce log", b"\xff\xfea\0\n\0").contains("UTF-16LE"));
     assert!(!ends(0, &node, "produce log --key-separator =", b"a=1\n").contains("note:"));
 }

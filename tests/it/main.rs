@@ -19,6 +19,7 @@ mod controller;
 mod crash_loops;
 mod crash_reports;
 mod damage;
+mod defaults;
 mod deleted_records;
 mod diagnosis;
 mod dns;

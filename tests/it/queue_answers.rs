@@ -270,24 +270,39 @@ fn a_late_return_does_not_end_the_lease_of_another_worker() {
 }
 
 #[test]
-fn http_names_the_fields_that_it_ignores_and_takes_null_for_absent() {
+fn http_rejects_unknown_fields_and_takes_null_for_absent() {
     let directory = tempfile::tempdir().unwrap();
     let site = Site::start(directory.path(), 1);
-    let misspelt =
-        json!({"namespace": "work", "topic": "q", "body": {"a": [1]}, "delay": 5, "other": null});
-    let (status, added) = site.post("/message/enqueue", &misspelt);
-    assert_eq!((status, &added["ignored"]), (201, &json!(["body", "delay"])));
-    let nulls = json!({"namespace": "work", "topic": "q", "priority": null, "payload": null, "ttlSeconds": null});
-    let (status, plain) = site.post("/message/enqueue", &nulls);
-    assert_eq!((status, plain.get("ignored")), (201, None));
+    let nulls = json!({"namespace": "work", "topic": "q", "priority": null, "other": null});
+    let (status, added) = site.post("/message/enqueue", &nulls);
+    assert_eq!(status, 201);
     for (path, request) in [
         ("/ns", json!({"name": "work", "typo": 1})),
+        ("/message/enqueue", json!({"namespace": "work", "topic": "q", "typo": {"a": [1]}})),
+        ("/message/enqueue", json!([{"namespace": "work", "topic": "q", "typo": 1}])),
         ("/message/dequeue", json!({"namespace": "work", "topic": "q", "limit": null, "typo": 1})),
         ("/message/ack", json!([{"id": added["msgId"], "ack": true, "attempt": null, "typo": 1}])),
+        ("/message/extend", json!([{"id": added["msgId"], "typo": 1}])),
     ] {
         let (status, answer) = site.post(path, &request);
-        assert_eq!((status, &answer["ignored"]), (200, &json!(["typo"])), "{path}");
+        assert!(status == 400 && answer.to_string().contains("typo"), "{path}: {answer}");
     }
+    let all = json!({"namespace": "work", "topic": "q", "limit": 10});
+    assert_eq!(site.post("/message/dequeue", &all).1["messages"].as_array().unwrap().len(), 1);
+}
+
+#[test]
+fn a_nack_without_an_attempt_spares_the_lease_of_a_later_delivery() {
+    let directory = tempfile::tempdir().unwrap();
+    let site = Site::start(directory.path(), 1);
+    site.command("queue enqueue work/q job", b"");
+    let id = site.json("queue dequeue work/q")["id"].as_str().unwrap().to_owned();
+    assert_eq!(site.json(&format!("queue nack {id}")), json!({"messages": 1}));
+    assert_eq!(site.json("queue dequeue work/q")["attempt"], 2);
+    assert_eq!(site.json(&format!("queue nack {id}")), json!({"messages": 0}));
+    let (_, late) = site.post("/message/ack", &json!([{"id": id, "ack": false}]));
+    assert_eq!(late["withoutEffect"], json!([id]));
+    assert_eq!(site.json(&format!("queue nack {id} --force")), json!({"messages": 1}));
 }
 
 #[test]
@@ -349,18 +364,12 @@ fn results_that_have_become_too_old_for_their_topic_arrive_with_the_present_time
 }
 
 #[test]
-fn http_does_not_decode_ignored_fields_and_names_no_known_field() {
+fn http_accepts_every_field_and_a_delivered_message_as_its_own_ack() {
     let directory = tempfile::tempdir().unwrap();
     let site = Site::start(directory.path(), 1);
     let post = |path: &str, body: &Value, expected: u16| {
-        let body = body.to_string().replacen('{', r#"{"x":"\ud83d","y":1e999,"#, 1);
-        let (status, answer) = site.node.http("POST", path, &body);
-        let answer: Value = serde_json::from_str(&answer).unwrap();
-        assert_eq!(
-            (status, &answer["ignored"]),
-            (expected, &json!(["x", "y"])),
-            "{path}: {answer}"
-        );
+        let (status, answer) = site.post(path, body);
+        assert_eq!(status, expected, "{path}: {answer}");
         answer
     };
     post("/ns", &json!({"name": "work"}), 200);

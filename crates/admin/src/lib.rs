@@ -12,4 +12,5 @@ pub mod http;
 pub mod kafka;
 mod observe;
 pub mod schemas;
+mod topic_deletion;
 mod users;

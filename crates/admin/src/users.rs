@@ -94,7 +94,7 @@ pub(crate) async fn read_confirmed_users(
         Ok(confirmed) => Ok(Arc::clone(confirmed.users())),
         Err(ConfirmError::Failed(error)) => Err(error),
         Err(ConfirmError::TimedOut) => {
-            let message = "the controller has not confirmed that this node's users and quotas are \
+            let message = "the controller has not confirmed that this node's metadata is \
                            current: retry the request";
             Err(ControlError::Unavailable { message: message.into(), retry_after: RETRY_AFTER })
         }

@@ -127,11 +127,28 @@ impl fmt::Display for Duplicate {
 
 /// Publishes gossip's view of the cluster's nodes to its subscribers.
 #[derive(Debug, Clone)]
-pub struct PresenceBoard(Arc<watch::Sender<Arc<Presence>>>, watch::Sender<Vec<Duplicate>>);
+pub struct PresenceBoard(
+    Arc<watch::Sender<Arc<Presence>>>,
+    watch::Sender<Vec<Duplicate>>,
+    watch::Sender<OtherClusters>,
+);
+
+/// The ids of other clusters that this node may be meant to belong to.
+#[derive(Debug, Clone, Default)]
+pub struct OtherClusters {
+    /// A cluster whose member has called this node's address, expecting another of its members there.
+    pub calling: Option<String>,
+    /// A cluster that has answered at one of this node's join addresses.
+    pub at_seed: Option<String>,
+}
 
 impl Default for PresenceBoard {
     fn default() -> Self {
-        Self(Arc::new(watch::channel(Arc::default()).0), watch::channel(Vec::new()).0)
+        Self(
+            Arc::new(watch::channel(Arc::default()).0),
+            watch::channel(Vec::new()).0,
+            watch::Sender::default(),
+        )
     }
 }
 
@@ -160,6 +177,16 @@ impl PresenceBoard {
     /// Publishes the duplicated nodes, for which a second process runs on a copy of the node's data directory.
     pub fn set_duplicates(&self, duplicates: Vec<Duplicate>) {
         self.1.send_replace(duplicates);
+    }
+
+    /// Records an encounter with another cluster.
+    pub fn note_other_cluster(&self, note: impl FnOnce(&mut OtherClusters)) {
+        self.2.send_modify(note);
+    }
+
+    /// Subscribes to the encounters with other clusters.
+    pub fn other_clusters(&self) -> watch::Receiver<OtherClusters> {
+        self.2.subscribe()
     }
 
     /// Returns the duplicated nodes, for which a second process runs on a copy of the node's data directory.

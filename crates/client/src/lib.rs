@@ -237,7 +237,8 @@ impl Client {
     ) -> Result<Ack, ClientError> {
         let request = ProduceRequest {
             topic: target.topic.clone(),
-            partition: target.partition,
+            partition: Some(target.partition),
+            client_stream: 0,
             correlation_id: 1,
             records: Vec::new(),
             batch: batches,

@@ -31,7 +31,8 @@ pub struct Ack {
 pub enum Answer {
     /// The records are stored.
     Ack(Ack),
-    /// The records were not stored, or the outcome is unknown. The stream stays open.
+    /// The records were not stored, or the outcome is unknown. Unless the refusal has a retry delay, the stream's later
+    /// requests are refused too.
     Refused {
         /// The request's correlation id.
         correlation_id: u64,
@@ -144,7 +145,8 @@ impl ProducerSink {
             self.in_flight_permits.acquire().await.map_err(|_| self.stream_ended_error())?;
         let request = pb::ProduceRequest {
             topic: self.target.topic.clone(),
-            partition: self.target.partition,
+            partition: Some(self.target.partition),
+            client_stream: 0,
             correlation_id: self.next_id,
             records: Vec::new(),
             batch: batches,

@@ -65,9 +65,12 @@ struct NodeLeaveArgs {
     /// Keep a node that is leaving. This works until it has handed over its last replica.
     #[arg(long, conflicts_with = "require_replicas")]
     cancel: bool,
-    /// Fail if too few nodes would remain for a topic's replication factor, instead of warning.
+    /// Fail if too few nodes would remain for a topic's replication factor. This is the default.
     #[arg(long)]
     require_replicas: bool,
+    /// Go on even if topics would lose replicas.
+    #[arg(long, conflicts_with = "require_replicas")]
+    force: bool,
     /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
@@ -82,9 +85,12 @@ struct NodeKeepArgs {
     names: Vec<String>,
     #[command(flatten)]
     hook: UpgradeHookArgs,
-    /// Fail if too few nodes would remain for a topic's replication factor, instead of warning.
+    /// Fail if too few nodes would remain for a topic's replication factor. This is the default.
     #[arg(long)]
     require_replicas: bool,
+    /// Go on even if topics would lose replicas.
+    #[arg(long, conflicts_with = "require_replicas")]
+    force: bool,
     /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
@@ -132,7 +138,7 @@ pub fn run(args: NodeArgs) -> Result<(), Failure> {
         }
         NodeCommand::Keep(keep) => return keep.run(),
         NodeCommand::Maintenance(maintenance) => return maintenance.run(),
-        NodeCommand::Leave(NodeLeaveArgs { node, cancel, require_replicas, yes, mut common }) => {
+        NodeCommand::Leave(NodeLeaveArgs { node, cancel, force, yes, mut common, .. }) => {
             if node.is_none() {
                 // Use only the first address. Otherwise another node could receive the request and leave instead.
                 common.cluster.keep_first();
@@ -145,17 +151,8 @@ pub fn run(args: NodeArgs) -> Result<(), Failure> {
                 })?;
                 return common.output_format.print(&done, as_text);
             }
-            if require_replicas {
-                let request = ClusterStatusRequest {};
-                let status = common.request_blocking(async |admin| {
-                    // This fails at a node that does not know all topics yet.
-                    admin.list_topics(ListTopicsRequest::default()).await?;
-                    admin.cluster_status(request).await
-                })?;
-                check_enough_nodes_remain(&status, &[find(&status, &node)?.id])?;
-            }
             let agreed = confirm_node_action(&common, node, yes, LEAVE_CONSEQUENCE)?;
-            let request = LeaveNodeRequest { node: agreed.node };
+            let request = LeaveNodeRequest { node: agreed.node, force };
             let done = common.request_blocking(async |admin| admin.leave_node(request).await)?;
             (common, agreed.consent, done)
         }
@@ -190,7 +187,7 @@ pub fn run(args: NodeArgs) -> Result<(), Failure> {
 
 impl NodeKeepArgs {
     fn run(&self) -> Result<(), Failure> {
-        let Self { names, hook, require_replicas, yes, common } = self;
+        let Self { names, hook, force, yes, common, .. } = self;
         if hook.is_skipped() {
             return Ok(());
         }
@@ -203,7 +200,7 @@ impl NodeKeepArgs {
         let surplus = nodes_to_remove(&status, names)?;
         let leaving: Vec<u32> = surplus.iter().map(|node| node.id).collect();
         if !leaving.is_empty() {
-            if *require_replicas {
+            if !force {
                 check_enough_nodes_remain(&status, &leaving)?;
             }
             print_warnings(replica_shortage(&status, &leaving).as_slice());
@@ -214,7 +211,7 @@ impl NodeKeepArgs {
                 &node.name,
                 *yes,
             )?;
-            let request = LeaveNodeRequest { node: node.uuid.clone() };
+            let request = LeaveNodeRequest { node: node.uuid.clone(), force: *force };
             let done = common.request_blocking(async |admin| admin.leave_node(request).await)?;
             consent.print_note(&done.message);
         }
@@ -268,7 +265,7 @@ fn check_enough_nodes_remain(status: &ClusterStatus, leaving: &[u32]) -> Result<
     let Some(shortage) = replica_shortage(status, leaving) else { return Ok(()) };
     Err(Failure::new(FailureClass::BadInput, "no node was removed").cause(shortage).advice(
         "first start another node with --join, or run `duramen topic alter NAME \
-         --replication-factor N`",
+         --replication-factor N`; --force accepts fewer replicas",
     ))
 }
 

@@ -62,7 +62,12 @@ impl FrontendDependencies {
     /// are forwarded to leaders on other nodes.
     pub(super) fn partition_router(&self, forward: bool, bytes_max: usize) -> PartitionRouter {
         let forwarder = forward.then(|| ProduceForwarder::new(bytes_max, self.links.clone()));
-        PartitionRouter { topics: self.topics.clone(), forwarder, quotas: self.quotas.clone() }
+        PartitionRouter {
+            topics: self.topics.clone(),
+            forwarder,
+            quotas: self.quotas.clone(),
+            client_stream: 0,
+        }
     }
 
     /// Creates the handler of requests that get or put a record by its key.

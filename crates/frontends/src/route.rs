@@ -17,6 +17,7 @@ use duramen_api::topics::{LocalOrRemotePartition, TopicError, Topics};
 use duramen_client::wire::convert::record_to_duramen;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Offset, Record};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// The retry delay suggested to a client when the local replica cannot serve reads yet.
@@ -31,6 +32,8 @@ pub struct PartitionRouter {
     pub forwarder: Option<ProduceForwarder>,
     /// Limits what each client appends and reads.
     pub quotas: ClientQuotaEnforcer,
+    /// The number of the client's stream whose appends this router forwards, or 0.
+    pub client_stream: u64,
 }
 
 /// The data that a request appends.
@@ -80,6 +83,17 @@ pub enum RoutedReadError {
 }
 
 impl PartitionRouter {
+    /// Returns a router for one client's stream. Leaders keep the appends that it forwards in order after a rejection.
+    pub fn for_new_stream(&self) -> Self {
+        static NEXT: AtomicU64 = AtomicU64::new(1);
+        Self { client_stream: NEXT.fetch_add(1, Ordering::Relaxed), ..self.clone() }
+    }
+
+    /// Returns the number of a topic's partitions in this node's catalogue, or 1 if it lacks the topic.
+    pub fn partition_count(&self, topic: &str) -> u32 {
+        self.topics.keyed_topic(topic).map_or(1, |known| known.partitions.max(1))
+    }
+
     /// Starts an append without waiting for it, and charges it to the quota of `client`. If another node leads the
     /// partition, the records are forwarded there on behalf of the client named in `forward_for`. If `forward_for` is
     /// `None`, such an append is rejected instead. The leader checks a forwarded append against `topic_id`, which
@@ -132,7 +146,10 @@ impl PartitionRouter {
                 let name = format!("{topic}/{partition}");
                 let topic_id = topic_id
                     .unwrap_or_else(|| self.topics.keyed_topic(topic).map_or(0, |known| known.id));
-                let request = request(topic, topic_id, partition, what, auth);
+                let request = pb::ProduceRequest {
+                    client_stream: self.client_stream,
+                    ..request(topic, topic_id, partition, what, auth)
+                };
                 Ok(forwarder.forward(
                     &leader,
                     || self.topics.name_of(leader.node),
@@ -262,13 +279,14 @@ fn request(
     };
     pb::ProduceRequest {
         topic: topic.into(),
-        partition,
+        partition: Some(partition),
         correlation_id: 0,
         records,
         batch,
         no_forward: true,
         on_behalf_of: auth.into(),
         topic_id,
+        client_stream: 0,
     }
 }
 

@@ -44,6 +44,8 @@ detailed_reasons! {
     UnknownTopic = "UNKNOWN_TOPIC",
     /// The topic was deleted while it was being read.
     TopicDeleted = "TOPIC_DELETED",
+    /// A change of settings would delete records, and was not confirmed.
+    DeletesRecords = "DELETES_RECORDS",
     /// The client's token was rejected.
     Token = "TOKEN",
     /// The client's password was rejected.

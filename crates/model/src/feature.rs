@@ -90,6 +90,14 @@ pub enum Feature {
     StrictAccess,
     /// The controller stores the nodes' certificate revocation lists.
     SharedRevocations,
+    /// The controller stores the offsets that a restored topic has skipped.
+    RestoredGaps,
+    /// The deletion of a topic carries its id.
+    DeleteTopicById,
+    /// `min.insync.replicas` has an effect.
+    MinInsyncReplicas,
+    /// Moving all partitions of a topic to the same number of nodes changes its replication factor.
+    FactorFollowsMoves,
 }
 
 impl Feature {
@@ -125,7 +133,12 @@ impl Feature {
             | Self::PlacementOverrides
             | Self::Recoveries
             | Self::JointMoves => 17,
-            Self::StrictAccess | Self::SharedRevocations => 18,
+            Self::StrictAccess
+            | Self::SharedRevocations
+            | Self::RestoredGaps
+            | Self::DeleteTopicById
+            | Self::MinInsyncReplicas
+            | Self::FactorFollowsMoves => 18,
         }
     }
 

@@ -124,3 +124,5 @@ podAnnotations: {}
 nodeSelector: {}
 tolerations: []
 affinity: {}
+# Let several pods run on one machine, whose loss can then lose records. For Kubernetes on a single machine.
+sharedMachines: false

@@ -171,6 +171,7 @@ impl Control {
         match record {
             ControllerRecord::Catalogue(CatalogueRecord::Command { command, by, .. }) => {
                 self.check_case_conflict(&command)?;
+                catalogue.check_copies_min(&command)?;
                 if matches!(command, Command::Access(_)) {
                     catalogue.check_protocol(&command)?;
                 }

@@ -8,12 +8,15 @@ use crate::log::batch::{
 };
 use crate::partition::table::Placement;
 use bytes::Bytes;
+use duramen_api::partition::PartitionApi;
 use duramen_api::partition::{FaultKind, ProduceError, RECORD_FAULTS_MAX, RecordFault};
 use duramen_metadata::cluster::RecordRules;
+use duramen_metadata::cluster::acknowledged_copies;
 use duramen_model::{Offset, Record, Timestamp};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 /// The value that Kafka's clients write for a record without a timestamp.
 const NO_TIMESTAMP: Timestamp = Timestamp(-1);
@@ -37,10 +40,28 @@ impl PartitionHandle {
         body: ProposalBody,
     ) -> Result<ProposalBody, ProduceError> {
         let Some(rules) = self.rules() else { return Ok(body) };
+        if let Some(wanted) = rules.copies_min
+            && !matches!(body, ProposalBody::Copied(_) | ProposalBody::Marker(_))
+        {
+            self.check_copies(wanted)?;
+        }
         if let Some(placement) = self.placement() {
             check_placement(placement, &body)?;
         }
         apply(&rules, body, self.inner.limits, self.inner.clock.wall())
+    }
+
+    /// Rejects records while a majority of the voters is smaller than the topic's `min.insync.replicas`.
+    fn check_copies(&self, wanted: u64) -> Result<(), ProduceError> {
+        let voters = self.inner.published.replica().members.voters.len() as u32;
+        if u64::from(acknowledged_copies(voters)) >= wanted || self.leads().is_none() {
+            return Ok(());
+        }
+        let message = format!(
+            "the topic's min.insync.replicas needs {wanted} copies of each record, and the partition \
+             has {voters} voting replicas: add nodes, or lower the setting"
+        );
+        Err(ProduceError::Overloaded { message, retry_after: Duration::from_secs(1) })
     }
 
     /// Returns the mapping of keys to partitions, if the topic is a table with several partitions.

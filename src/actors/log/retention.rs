@@ -122,8 +122,7 @@ impl OpenLogWithJobState {
             // A full disk takes no newer records, for which a large segment would otherwise wait.
             removes_oversized: is_short || self.config.tier.is_some(),
         };
-        // A node with a full disk may be unable to learn newer settings until retention has made room.
-        let approval = removal.approval.filter(|approval| approval.is_confirmed || is_short);
+        let approval = removal.approval.filter(|approval| approval.is_confirmed);
         let granted = removal.uploaded_before.or(approval.map(|approval| approval.before));
         // A newer configuration may have raised the limits. Housekeeping runs again once the log has adopted it.
         (inputs, granted.filter(|_| self.plan.is_newest(&self.config)).unwrap_or_default())

@@ -262,14 +262,15 @@ impl RunningGossipInstance {
         self.list.members().await.iter().map(of).collect()
     }
 
-    /// Exchanges the full gossip membership state with the node at `address`, which may contain a host name.
-    pub async fn sync_with(&self, address: &str) -> Result<(), String> {
+    /// Exchanges the full gossip membership state with the node at `address`, which may contain a host name. Returns the
+    /// address that responded.
+    pub async fn sync_with(&self, address: &str) -> Result<SocketAddr, String> {
         let reached = async {
             let found = tokio::net::lookup_host(address).await.map_err(|e| e.to_string())?;
             let mut error = "the name has no address".to_owned();
             for address in found.take(4) {
                 match self.list.join(MaybeResolvedAddress::resolved(address)).await {
-                    Ok(_) => return Ok(()),
+                    Ok(_) => return Ok(address),
                     Err(refused) => error = refused.to_string(),
                 }
             }

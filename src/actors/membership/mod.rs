@@ -100,6 +100,8 @@ pub struct MembershipActor {
     attempt: GossipJoinRetryState,
     /// Whether the previous attempt of the current search reached a node, so that a further success is no news.
     has_reached_node: bool,
+    /// The address at which each join address has last responded.
+    reached_seeds: std::collections::BTreeMap<String, std::net::SocketAddr>,
     /// The nodes whose gossip metadata is ignored, and about which a message has already been logged.
     ignored: BTreeSet<String>,
     panics_before: u64,
@@ -156,6 +158,7 @@ impl MembershipActor {
             discovered: Vec::new(),
             attempt: GossipJoinRetryState::default(),
             has_reached_node: false,
+            reached_seeds: Default::default(),
             ignored: BTreeSet::new(),
             panics_before: (options.panics)(),
             options,

@@ -131,6 +131,11 @@ impl MembershipActor {
             let is_reached = tried.iter().any(|(outcome, _)| outcome.is_ok());
             for (outcome, address) in &tried {
                 actor.log_attempt(address, outcome);
+                if let Ok(reached) = outcome
+                    && actor.options.join.contains(address)
+                {
+                    actor.reached_seeds.insert(address.clone(), *reached);
+                }
             }
             actor.discovered.retain(|found| {
                 let address = found.gossip_addr.to_string();
@@ -142,13 +147,13 @@ impl MembershipActor {
         }));
     }
 
-    fn log_attempt(&self, address: &str, outcome: &Result<(), String>) {
+    fn log_attempt(&self, address: &str, outcome: &Result<SocketAddr, String>) {
         let logger = self.env.logger();
         match outcome {
-            Ok(()) if self.has_reached_node => {
+            Ok(_) if self.has_reached_node => {
                 debug!(logger, "reached a node again"; "gossip_addr" => address);
             }
-            Ok(()) => info!(logger, "reached a node"; "gossip_addr" => address),
+            Ok(_) => info!(logger, "reached a node"; "gossip_addr" => address),
             // Only the first of several failures is logged as a warning.
             Err(error) if self.attempt.failures == 0 && !self.has_reached_node => {
                 warn!(logger, "cannot reach a node; retrying"; "gossip_addr" => address,

@@ -36,6 +36,12 @@ impl MembershipActor {
         for member in members {
             match GossipMetadata::decode_checked(&member.meta) {
                 Ok(meta) if meta.is_foreign_to(&own) => {
+                    if member.is_alive
+                        && self.reached_seeds.values().any(|it| *it == member.gossip_addr)
+                    {
+                        let cluster = meta.cluster_id.clone();
+                        self.board.note_other_cluster(|other| other.at_seed = Some(cluster));
+                    }
                     self.ignore(&member, meta.foreign_cluster_message(&own))
                 }
                 Ok(meta) => {

@@ -23,6 +23,9 @@ pub(crate) struct TieringActorDeps {
     pub store: Store,
     pub is_directory: bool,
     pub proposed_marker: Arc<StoreIdProposalLock>,
+    pub token: Arc<super::StoreTokenFile>,
+    /// The number of nodes in `cluster.founders`, some of which may not have joined yet.
+    pub founders: usize,
     pub access: Arc<SharedObjectStoreHandle>,
     /// Lists the replicas that run on this node.
     pub replicas: Arc<dyn Fn() -> Vec<PartitionHandle> + Send + Sync>,
@@ -46,6 +49,7 @@ impl TieringActorDeps {
     pub(super) async fn run_background_work(&self, cluster: &str) {
         tokio::join!(
             self.try_store(cluster),
+            self.keep_token_fresh(cluster),
             self.serve_loads(cluster),
             self.remove_deleted_topics(cluster),
         );

@@ -12,9 +12,11 @@ mod deleted;
 mod loads;
 mod requests;
 mod store_marker;
+mod store_token;
 
 pub(crate) use access::SharedObjectStoreHandle;
 pub(crate) use context::TieringActorDeps;
+pub(crate) use store_token::StoreTokenFile;
 
 use super::task::{self, TracedTaskStep, with_recorder};
 use crate::history::tiering::{ObjectStoreRequest, ObjectStoreResponse};

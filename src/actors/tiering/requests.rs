@@ -140,7 +140,10 @@ impl StoreRequestExecutor<'_> {
             return false;
         };
         let topic = catalogue.topics.get(&config.topic);
-        topic.is_some_and(|topic| topic.settings.for_replica(catalogue.protocol) == config.settings)
+        topic.is_some_and(|topic| {
+            topic.settings.for_replica(topic.replication_factor, catalogue.protocol)
+                == config.settings
+        })
     }
 
     async fn upload(&self, offsets: Range<Offset>) -> Result<ObjectStoreResponse, String> {

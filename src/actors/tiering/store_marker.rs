@@ -12,6 +12,7 @@ use duramen_api::control::until_catalogue;
 use duramen_api::partition::PartitionState;
 use duramen_guards::RetryPolicy;
 use duramen_metadata::cluster::Command;
+use duramen_model::NodeId;
 use duramen_model::{Feature, with_causes};
 use slog::{info, warn};
 use std::time::Duration;
@@ -54,7 +55,7 @@ impl TieringActorDeps {
         };
         let marker = ObjectStoreIdentityMarker::new(cluster, &id);
         if request(REQUEST_TIMEOUT, Box::pin(marker.is_in(&self.store))).await? {
-            Ok(())
+            self.check_token(cluster).await
         } else {
             Err(marker.missing_marker_message(&self.store))
         }
@@ -126,6 +127,7 @@ impl TieringActorDeps {
             return Ok(id);
         }
         self.check_earlier_objects(cluster).await?;
+        self.check_shared(cluster).await?;
         let marker = ObjectStoreIdentityMarker::new(cluster, &own);
         request(REQUEST_TIMEOUT, Box::pin(marker.write(&self.store))).await?;
         let changed = self.control.change(Command::keep_store_marker(&own)).await;
@@ -139,6 +141,28 @@ impl TieringActorDeps {
             let _ = request(REQUEST_TIMEOUT, Box::pin(marker.delete(&self.store))).await;
         }
         Ok(id)
+    }
+
+    /// Checks that a majority of the nodes use the same directory as this one, which may lack the mount. Each node
+    /// leaves a file there until the store has its marker.
+    async fn check_shared(&self, cluster: &str) -> Result<(), String> {
+        let catalogue = self.control.catalogue();
+        let nodes = catalogue.active_nodes().count().max(self.founders);
+        if !self.is_directory || nodes <= 1 {
+            return Ok(());
+        }
+        let key = |node: NodeId| format!("{cluster}/seen-by-{}", node.0);
+        let own = key(self.control.node().ok_or("this node is not a member yet")?);
+        request(REQUEST_TIMEOUT, Box::pin(self.store.put(&own, Bytes::new()))).await?;
+        let mut seen = 0;
+        for (node, _) in catalogue.active_nodes() {
+            seen +=
+                usize::from(request(REQUEST_TIMEOUT, Box::pin(self.store.has(&key(node)))).await?);
+        }
+        if seen > nodes / 2 {
+            return Ok(());
+        }
+        Err(format!("only {seen} of {nodes} nodes have seen {} so far", self.store))
     }
 
     /// Checks the identity of an object store that an earlier release may have used without a store marker. If tiering

@@ -91,20 +91,8 @@ impl OffsetsToRestore {
         ) in found
         {
             let partition = at.partition;
-            let end = wanted[place].partitions[at.partition as usize].end.0;
-            let offset = position.offset.min(end.cast_signed());
-            if offset < position.offset {
-                let group = group.clone();
-                let topic = wanted[place].name.clone();
-                all.lowered.push(LoweredPosition {
-                    group,
-                    topic,
-                    partition,
-                    from: position.offset,
-                    to: end,
-                });
-            }
-            let position = pb::RestoredPosition { partition, offset, text: position.text };
+            let position =
+                pb::RestoredPosition { partition, offset: position.offset, text: position.text };
             by_group.entry((group, is_share, place)).or_default().push(position);
         }
         for ((group, is_share_group, place), positions) in by_group {
@@ -124,6 +112,30 @@ impl OffsetsToRestore {
             }));
         }
         all
+    }
+
+    /// Moves the offsets of groups that had read all of a partition to its first new record.
+    pub fn fit_to(&mut self, topics: &[TopicToRestore<'_>]) {
+        for (place, request) in &mut self.pending_requests {
+            let topic = &topics[*place];
+            for pb::RestoredPosition { partition, offset, .. } in &mut request.positions {
+                let gap = topic.gap(*partition);
+                let last = topic.partitions[*partition as usize].files.last();
+                let records_end = last.filter(|_| !gap.is_empty()).map_or(gap.start, |it| it.end);
+                if *offset > gap.end.0.cast_signed() {
+                    self.lowered.push(LoweredPosition {
+                        group: request.group.clone(),
+                        topic: topic.name.clone(),
+                        partition: *partition,
+                        from: *offset,
+                        to: gap.end.0,
+                    });
+                }
+                if *offset >= records_end.0.cast_signed() {
+                    *offset = gap.end.0.cast_signed();
+                }
+            }
+        }
     }
 
     /// Sends each pending request, trying one node after another. `ids` holds the new ids of the restored topics.

@@ -1,11 +1,11 @@
 //! Transfers the backup files of one partition from the object store to a node, during a restore.
 
 use super::ClusterRestoreRun;
+use super::TopicToRestore;
 use super::calls::TargetNodeConnection;
 use crate::backup::error::interrupted;
 use crate::backup::{BackupError, Partition, StoredFile, load};
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_metadata::cluster::Topic;
 use duramen_metadata::{coverage_point, knob};
 use std::collections::BTreeSet;
 use tokio::time::Instant;
@@ -17,16 +17,19 @@ const PART_BYTES: usize = 1 << 20;
 pub(super) async fn upload_partition(
     run: &ClusterRestoreRun<'_>,
     node: &TargetNodeConnection,
-    old: &Topic,
+    topic: &TopicToRestore<'_>,
     topic_id: u32,
     partition: &Partition,
 ) -> Result<(), BackupError> {
+    let old = topic.old;
+    let gap = topic.gap(partition.partition);
     let deleted = old.partitions[partition.partition as usize].start;
     let request = pb::FillPartitionRequest {
         topic_id,
         partition: partition.partition,
         start: partition.start.max(deleted).0,
-        end: partition.end.max(deleted).0,
+        end: gap.end.0,
+        gap: gap.end.0 - gap.start.0,
         // In a tiered topic, mark all offsets before the first restored record as deleted. The nodes would otherwise
         // expect to find them in the object store.
         deleted_before: if old.settings.is_tiered() {

@@ -8,6 +8,8 @@ mod records;
 mod schemas;
 
 use super::error::{failed, interrupted};
+use super::kafka::KafkaBackupKind;
+use super::restore::first_new_offset;
 use super::run::COPIES_MAX;
 use super::{
     BackupError, LoweredPosition, Manifest, Partition, ProgressReporter, VerifyDepth, check,
@@ -18,12 +20,14 @@ use duramen_client::ClientOptions;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::{Catalogue, Topic};
 use duramen_metadata::coverage_point;
+use duramen_model::Offset;
 use duramen_model::{Term, TopicName};
 use duramen_store::Store;
 use futures_util::{StreamExt, stream};
 use schemas::{BackedUpSchemaRegistry, SchemasToRestore};
 use serde::Serialize;
 use std::cell::Cell;
+use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -35,6 +39,9 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 const WAIT_MESSAGE_INTERVAL: Duration = Duration::from_secs(15);
 /// The number of consecutive failed attempts after which a restore chooses other nodes to upload partitions to.
 const FAILED_ROUNDS_BEFORE_REASSIGNMENT: usize = 6;
+
+/// Precedes the size of the gap in a topic's origin, which holds the arguments that resume its restore.
+const GAP_ARGUMENT: &str = " --offset-gap ";
 
 /// The cluster to restore into, and the options of the restore.
 #[derive(Debug, Clone)]
@@ -52,6 +59,8 @@ pub struct ClusterRestoreOptions {
     /// Whether to add the topics' schemas to the registry. Without them, the schema ids in the restored records may
     /// resolve to the wrong schemas.
     pub restores_schemas: bool,
+    /// The number of offsets that each partition leaves unused. A resumed restore keeps the gap that it began with.
+    pub offset_gap: u64,
     /// The maximum time for which failures are retried without any progress.
     pub retry_timeout: Duration,
 }
@@ -89,6 +98,7 @@ struct TopicToRestore<'m> {
     name: &'m TopicName,
     old: &'m Topic,
     partitions: &'m [Partition],
+    offset_gap: u64,
 }
 
 struct ClusterRestoreRun<'r> {
@@ -104,6 +114,8 @@ struct ClusterRestoreRun<'r> {
     committed_offsets: OffsetsToRestore,
     /// The backup's schemas, or `None` if it has none or they were not requested.
     schemas: Option<&'r BackedUpSchemaRegistry>,
+    /// Whether the backup is a copy of Kafka, whose schemas are in a registry that the backup lacks.
+    is_of_kafka: bool,
     schema_selection: Option<SchemasToRestore>,
     restored_schemas: usize,
     /// The time of the last progress, that is, when a file, a partition or a group's offsets were last restored.
@@ -123,10 +135,9 @@ pub async fn restore_into_cluster(
     progress: &ProgressReporter,
 ) -> Result<RestoredTopics, BackupError> {
     let (catalogue, _) = manifest.snapshot().map_err(failed)?;
-    let wanted = target
-        .topics
-        .iter()
-        .map(|(from, name)| TopicToRestore::of(manifest, &catalogue, from, name));
+    let wanted = target.topics.iter().map(|(from, name)| {
+        TopicToRestore::of(manifest, &catalogue, from, name, target.offset_gap)
+    });
     let wanted: Vec<_> = wanted.collect::<Result<_, _>>()?;
     let partitions = wanted.iter().flat_map(|it| it.partitions).cloned().collect();
     let needed = Manifest { partitions, ..manifest.clone() };
@@ -160,6 +171,7 @@ pub async fn restore_into_cluster(
         ids,
         committed_offsets,
         schemas: schemas.as_ref(),
+        is_of_kafka: KafkaBackupKind::of(manifest).is_some(),
         schema_selection: None,
         restored_schemas: 0,
         last_progress_at: advanced_at,
@@ -194,6 +206,7 @@ impl<'m> TopicToRestore<'m> {
         catalogue: &'m Catalogue,
         from: &'m TopicName,
         name: &'m TopicName,
+        offset_gap: u64,
     ) -> Result<Self, BackupError> {
         let reason = match catalogue.topics.get(from) {
             None => "the backup does not have it",
@@ -201,10 +214,23 @@ impl<'m> TopicToRestore<'m> {
                 "it belongs to a service of the nodes, such as the work queue"
             }
             Some(old) => {
-                return Ok(Self { from, name, old, partitions: partitions_of(manifest, old) });
+                return Ok(Self {
+                    from,
+                    name,
+                    old,
+                    partitions: partitions_of(manifest, old),
+                    offset_gap,
+                });
             }
         };
         Err(BackupError::NotRestorable { topic: from.clone(), why: reason })
+    }
+
+    /// Returns a partition's end offset in the backup, and the offset of its first new record.
+    fn gap(&self, partition: u32) -> Range<Offset> {
+        let at = partition as usize;
+        let end = self.partitions[at].end.max(self.old.partitions[at].start);
+        end..first_new_offset(end, Offset(0), self.offset_gap)
     }
 
     fn begin_request(
@@ -220,6 +246,9 @@ impl<'m> TopicToRestore<'m> {
         }
         if !target.restores_schemas {
             origin += " --no-schemas";
+        }
+        if self.offset_gap > 0 {
+            origin += &format!("{GAP_ARGUMENT}{}", self.offset_gap);
         }
         let terms = self.old.partitions.iter().map(|placement| placement.term);
         pb::BeginRestoreRequest {
@@ -272,6 +301,7 @@ impl ClusterRestoreRun<'_> {
         if !self.has_begun {
             self.begin(&found).await?;
             self.has_begun = true;
+            self.committed_offsets.fit_to(&self.topics);
             return Ok(Some("the topics are being created".into()));
         }
         let ids = |at| self.ids.get(at).copied();
@@ -311,7 +341,11 @@ impl ClusterRestoreRun<'_> {
     async fn begin(&mut self, found: &[Option<&pb::RestoringTopic>]) -> Result<(), BackupError> {
         let mut beginnings = Vec::new();
         let mut taken = Vec::new();
-        for (wanted, found) in self.topics.iter().zip(found) {
+        for (wanted, found) in self.topics.iter_mut().zip(found) {
+            if let Some(begun) = found {
+                let gap = begun.origin.split_once(GAP_ARGUMENT);
+                wanted.offset_gap = gap.and_then(|(_, size)| size.parse().ok()).unwrap_or(0);
+            }
             let begin_request = wanted.begin_request(self.backup, self.target);
             match found {
                 None => beginnings.push(begin_request),
@@ -364,7 +398,7 @@ impl ClusterRestoreRun<'_> {
             let node = nodes.get(choice % nodes.len().max(1));
             async move {
                 let node = node.ok_or_else(|| interrupted("no node responds"))?;
-                files::upload_partition(self, node, wanted.old, id, partition)
+                files::upload_partition(self, node, wanted, id, partition)
                     .await
                     .map_err(make_retriable)
             }

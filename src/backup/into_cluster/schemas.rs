@@ -35,6 +35,9 @@ const LISTED_CONFLICTS_MAX: usize = 10;
 /// The suffixes that form a topic's subject names from the topic name.
 const SUBJECT_SUFFIXES: [&str; 2] = ["-key", "-value"];
 
+/// The schema ids up to this one are kept for `duramen schema import` after a move from Kafka.
+const IMPORTED_IDS_MAX: u32 = 1_000_000;
+
 /// A subject and a version number in the backup.
 type VersionKey = (Arc<str>, i32);
 
@@ -127,6 +130,9 @@ impl ClusterRestoreRun<'_> {
     /// Adds the topics' schemas to the registry. Fails without changing anything if a schema id in the restored records
     /// belongs to a different schema in this cluster.
     pub(super) async fn restore_schemas(&mut self) -> Result<(), BackupError> {
+        if self.is_of_kafka && self.target.restores_schemas {
+            return reserve_ids_for_import(self.nodes.current_node()?).await;
+        }
         let Some(backup) = self.schemas else { return Ok(()) };
         if self.schema_selection.is_none() {
             self.schema_selection = Some(self.select_schemas(backup).await?);
@@ -282,7 +288,9 @@ impl ClusterRestoreRun<'_> {
                 is_dry_run,
                 versions: keys.into_iter().filter_map(describe).collect(),
             };
-            let Some(response) = send(self.nodes.current_node()?, &request).await? else {
+            let sent =
+                call_registry(self.nodes.current_node()?, "POST", RESTORE_PATH, json!(request));
+            let Some(response): Option<RestoreResponse> = sent.await? else {
                 return Ok(None);
             };
             self.last_progress_at.set(Instant::now());
@@ -309,12 +317,23 @@ async fn cluster_id(node: &TargetNodeConnection) -> Result<String, BackupError> 
     Ok(metadata.cluster_id)
 }
 
-async fn send(
+/// Keeps the registry from giving a new schema an id that records from Kafka may contain.
+async fn reserve_ids_for_import(node: &TargetNodeConnection) -> Result<(), BackupError> {
+    let mode: Option<Value> = call_registry(node, "GET", "/mode", Value::Null).await?;
+    let target = format!("/mode?force=true&reserveIds={IMPORTED_IDS_MAX}");
+    let set = call_registry::<Value>(node, "PUT", &target, mode.ok_or_else(too_old)?).await?;
+    set.map(drop).ok_or_else(too_old)
+}
+
+/// Sends a request to the schema registry. Returns `None` if the registry does not know the path.
+async fn call_registry<T: serde::de::DeserializeOwned>(
     node: &TargetNodeConnection,
-    request: &RestoreRequest,
-) -> Result<Option<RestoreResponse>, BackupError> {
-    let body = json!(request).to_string().into();
-    let request = pb::SchemaRequest { method: "POST".into(), target: RESTORE_PATH.into(), body };
+    method: &str,
+    target: &str,
+    body: Value,
+) -> Result<Option<T>, BackupError> {
+    let body = if body.is_null() { String::new() } else { body.to_string() }.into();
+    let request = pb::SchemaRequest { method: method.into(), target: target.into(), body };
     let response = node.call_client(async |client| client.schemas(request).await).await?;
     let reason = || {
         let error: Value = serde_json::from_slice(&response.body).unwrap_or_default();

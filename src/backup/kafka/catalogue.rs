@@ -117,7 +117,7 @@ impl<'s> KafkaBackupCatalogue<'s> {
                     .into_iter()
                     .for_each(|setting| left_out.entry(setting).or_default().push(name.as_str()));
                 let delete_retention = settings
-                    .for_replica(PROTOCOL)
+                    .for_replica(1, PROTOCOL)
                     .compaction()
                     .map(|it| it.tombstone_retention.unwrap_or(DEFAULT_DELETE_RETENTION));
                 let identity = identity(name, source, delete_retention.is_some());

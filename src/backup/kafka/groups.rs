@@ -52,6 +52,13 @@ impl SourceGroupOffsets {
                 let name: &str = &group.group_id.0;
                 unlisted.remove(name);
                 if is_share_group(group) {
+                    if brokers.source.is_final && !brokers.source.accepts_share_groups {
+                        return Err(KafkaFault::Unsupported.with_reason(format!(
+                            "the offsets of the share group {} cannot be copied, so it would skip \
+                             its backlog: let it finish on Kafka, and then pass --force",
+                            one_line(name)
+                        )));
+                    }
                     groups.not_copied.insert(format!(
                         "the offsets and settings of the share group {}: it will skip the \
                          unconsumed records, unless you set its share.auto.offset.reset",

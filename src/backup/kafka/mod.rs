@@ -70,6 +70,8 @@ pub struct KafkaBackupOptions {
     /// Whether to require that Kafka is idle. If set, the backup fails when an end offset or a committed offset moves,
     /// or when a transaction is open.
     pub is_final: bool,
+    /// Whether a final copy may succeed although Kafka has share groups, whose offsets are not copied.
+    pub accepts_share_groups: bool,
     /// Whether `?` replaces the bytes of header keys that are not valid UTF-8. Otherwise such a key fails the backup.
     pub masks_header_keys: bool,
     /// The limits on record and batch sizes that apply on the nodes to which the backup will be restored.

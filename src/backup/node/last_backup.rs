@@ -1,4 +1,5 @@
-//! Tracks the time of the last backup. The backup command reports this time to every node, which saves it on disk.
+//! Tracks the time of the last backup, and where backups went. The backup command reports both to every node, which
+//! saves them on disk.
 
 use crate::actors::log::history::RetentionHoldCounter;
 use crate::log::disk::Disk;
@@ -14,6 +15,10 @@ use std::time::Duration;
 const NAME: &str = "last-backup";
 const MAGIC: [u8; 4] = *b"DBKP";
 const VERSION: u32 = 1;
+const LOCATIONS_NAME: &str = "backup-locations";
+const LOCATIONS_MAGIC: [u8; 4] = *b"DLOC";
+/// The number of the most recently used locations that a node remembers.
+const LOCATIONS_MAX: usize = 256;
 
 pub(crate) struct LastBackupTimeFile {
     disk: Arc<dyn Disk>,
@@ -21,6 +26,8 @@ pub(crate) struct LastBackupTimeFile {
     clock: Arc<dyn Clock>,
     holds: RetentionHoldCounter,
     taken_at: Mutex<Option<Timestamp>>,
+    /// The hashes of the backups' URLs, the most recent last.
+    locations: Mutex<Vec<u64>>,
     /// The time of the node's start, on the monotonic clock.
     started_at: Duration,
 }
@@ -36,19 +43,38 @@ impl LastBackupTimeFile {
         let holds = context.history.backup_holds.clone();
         let at = Mutex::new(at.map(Timestamp));
         let started_at = clock.monotonic();
-        Arc::new(Self { disk, path, clock, holds, taken_at: at, started_at })
+        let read =
+            stable::read(&*disk, &path.with_file_name(LOCATIONS_NAME), LOCATIONS_MAGIC, VERSION);
+        let (_, bytes) = read.unwrap_or_default();
+        let locations = bytes.as_chunks::<8>().0.iter().map(|id| u64::from_be_bytes(*id));
+        let locations = Mutex::new(locations.collect());
+        Arc::new(Self { disk, path, clock, holds, taken_at: at, locations, started_at })
     }
 
     /// Records in memory that a backup was taken at this time.
-    pub(super) fn record(&self, taken: Timestamp) {
+    pub(super) fn record(&self, taken: Timestamp, location: u64) {
+        let mut locations = self.locations.lock();
+        locations.retain(|known| *known != location);
+        locations.push(location);
+        if locations.len() > LOCATIONS_MAX {
+            locations.remove(0);
+        }
         // Never store a time in the future. It would make the last backup look recent even if later backups fail.
         let taken = taken.min(self.clock.wall());
         *self.taken_at.lock() = Some(taken);
     }
 
-    /// Saves the recorded time on disk. This function blocks, and calls must not overlap.
+    pub(super) fn knows_location(&self, location: u64) -> bool {
+        self.locations.lock().contains(&location)
+    }
+
+    /// Saves what was recorded on disk. This function blocks, and calls must not overlap.
     pub(super) fn save(&self) -> Result<(), LogError> {
         let Some(taken) = *self.taken_at.lock() else { return Ok(()) };
+        let locations: Vec<u8> =
+            self.locations.lock().iter().flat_map(|id| id.to_be_bytes()).collect();
+        let path = self.path.with_file_name(LOCATIONS_NAME);
+        stable::write(&*self.disk, &path, LOCATIONS_MAGIC, VERSION, &locations)?;
         stable::write(&*self.disk, &self.path, MAGIC, VERSION, &taken.0.to_be_bytes())
     }
 

@@ -208,9 +208,9 @@ impl BackupRequestHandler {
         cuts
     }
 
-    async fn finish(&self, taken: Timestamp) {
+    async fn finish(&self, taken: Timestamp, location: u64) {
         let last = Arc::clone(&self.0.last);
-        last.record(taken);
+        last.record(taken, location);
         match self.0.save_slot.run(DISK_TIMEOUT, move || last.save()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
@@ -395,7 +395,9 @@ impl BackupRetentionGuard for NodeBackupSession {
             let mut skip_reason = None;
             match step {
                 pb::HoldStep::Check => skip_reason = self.check_disk().await?,
-                pb::HoldStep::Finish => self.node.finish(Timestamp(request.taken_ms)).await,
+                pb::HoldStep::Finish => {
+                    self.node.finish(Timestamp(request.taken_ms), request.location).await;
+                }
                 _ => {}
             }
             let again =
@@ -408,6 +410,7 @@ impl BackupRetentionGuard for NodeBackupSession {
             response.cluster_id.clone_from(&control.catalogue().cluster_id);
             response.node = control.node().map_or(0, |node| node.0);
             response.access_setting = self.node.0.access.into();
+            response.knows_location = self.node.0.last.knows_location(request.location);
             Ok(response)
         })
     }

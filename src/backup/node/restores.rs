@@ -70,6 +70,7 @@ impl RestoreApi for TopicRestoreService {
                     topic,
                     &request.files,
                     Offset(request.start)..Offset(request.end),
+                    request.gap,
                     term,
                 )
             })

@@ -1,8 +1,9 @@
 //! Builds a new node's data directory from a backup.
 
 use super::catalogue::keeps_records;
+use super::gap::first_new_offset;
 use super::node::{ClusterMetadataToRestore, DataDirBuilder};
-use super::parallel::in_parallel;
+use super::parallel::{WAITING_THREADS, in_parallel};
 use super::replica::RestoredReplicaBuilder;
 use super::{OnProgress, RestoreError, Restored, check_target};
 use crate::backup::kafka::KafkaBackupKind;
@@ -10,7 +11,9 @@ use crate::backup::{self, BackupError, Manifest, StoredFile, VerifyDepth};
 use crate::log::cold::{ColdFile, ColdFileReader};
 use crate::log::disk::RealDisk;
 use duramen_metadata::cluster::{Catalogue, CatalogueRecord};
-use duramen_model::{AUDIT_TOPIC, GroupId, Offset, Term, TopicName, with_causes};
+use duramen_model::{
+    AUDIT_TOPIC, Clock, GroupId, Offset, SystemClock, Term, TopicName, with_causes,
+};
 use duramen_store::Store;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -46,20 +49,28 @@ pub fn end_access_control(manifest: &mut Manifest) -> Result<(), RestoreError> {
     Ok(())
 }
 
-/// Builds a node's data directory from the `chosen` topics of a backup, or from all topics if `chosen` is empty. This
-/// function blocks, so another thread must drive `runtime`.
+/// What to restore from a backup, and how.
+#[derive(Debug, Clone, Copy)]
+pub struct RestoreScope<'s> {
+    /// The topics to restore. An empty list selects all topics.
+    pub topics: &'s [TopicName],
+    /// The number of offsets that each partition leaves unused, because lost records may have had them.
+    pub offset_gap: u64,
+}
+
+/// Builds a node's data directory from a backup. This function blocks, so another thread must drive `runtime`.
 ///
 /// # Errors
 /// [`RestoreError`]. If the backup lacks an object, this is detected before anything is written.
 pub fn restore(
     (store, runtime): (&Store, &Handle),
     manifest: Manifest,
-    chosen: &[TopicName],
+    scope: RestoreScope<'_>,
     path: &Path,
     on_progress: OnProgress<'_>,
 ) -> Result<Restored, RestoreError> {
     check_target(path)?;
-    build(store, runtime, None, manifest, chosen, path, on_progress)
+    build(store, runtime, None, manifest, scope, path, on_progress)
 }
 
 /// Builds a data directory like [`restore`]. If the backup is a standby's local copy, `standby` is the directory of
@@ -69,7 +80,7 @@ pub(super) fn build(
     runtime: &Handle,
     standby: Option<&Path>,
     mut manifest: Manifest,
-    chosen: &[TopicName],
+    RestoreScope { topics: chosen, offset_gap }: RestoreScope<'_>,
     path: &Path,
     on_progress: OnProgress<'_>,
 ) -> Result<Restored, RestoreError> {
@@ -127,6 +138,14 @@ pub(super) fn build(
         }
         node.advance(stored.bytes);
         Ok(())
+    })?;
+    // Clients never see the offsets of internal topics.
+    let of_users = node.catalogue.partitions().filter(|(.., topic, _)| topic.internal().is_none());
+    let replicas: Vec<_> = of_users.map(|(group, ..)| node.replica(group)).collect();
+    let now = SystemClock::new().wall();
+    in_parallel(WAITING_THREADS, replicas.len(), &|number| {
+        let end = first_new_offset(replicas[number].offsets().end, Offset(0), offset_gap);
+        replicas[number].skip_to(end, node.term, now)
     })?;
     node.finish()
 }

@@ -13,6 +13,7 @@ use super::{LoweredPosition, OnProgress, RestoreError, Restored, RestoredAccess}
 use crate::backup::SettingsAccess;
 use crate::security::{ACCESS_MARKER_FILE, FILES_MARKER_FILE};
 use crate::tiering;
+use duramen_metadata::cluster::recovery::OFFSET_MARGIN;
 use duramen_metadata::cluster::{Catalogue, ReplicaState, Topic, Users};
 use duramen_model::{Clock, GroupId, NodeId, Offset, SystemClock, Term, TopicName};
 use duramen_services::groups;
@@ -135,7 +136,9 @@ impl<'s> Survivor<'s> {
         survivor.findings = survivor.examine(node)?;
         let recoveries = survivor.users.recoveries().clone();
         // These have no surviving replica, or only one from before a recovery in place.
-        survivor.skip_offsets(|it| !it.is_here || it.end < recoveries.reopened_at(it.group).0)?;
+        survivor.skip_offsets(OFFSET_MARGIN, |it| {
+            !it.is_here || it.end < recoveries.reopened_at(it.group).0
+        })?;
         Ok(survivor)
     }
 
@@ -211,17 +214,12 @@ impl<'s> Survivor<'s> {
             Self::check_apart(&old.path, path)?;
         }
         let found = &self.findings.partitions;
-        let mut users = self.users.clone();
-        for partition in found.iter().filter(|it| it.next_offset > it.end) {
-            users
-                .inherit_gap(partition.group, Offset(partition.end)..Offset(partition.next_offset));
-        }
         let term = *self.highest_term.lock();
         let bytes = found.iter().map(|it| it.bytes).sum();
         let settings_access = Some(self.settings_access()?);
         let origin = ClusterMetadataToRestore {
             catalogue: &self.catalogue,
-            users: &users,
+            users: &self.users,
             selected_topics: &[],
             term,
             bytes,
@@ -252,12 +250,13 @@ impl<'s> Survivor<'s> {
         Ok(Findings { cluster_id, node, partitions, lowered_positions })
     }
 
-    /// Makes the selected partitions continue far above every offset that is known of them.
+    /// Makes the selected partitions continue `gap` offsets above every offset that is known of them.
     ///
     /// # Errors
     /// [`RestoreError`]: the committed offsets cannot be read.
     pub fn skip_offsets(
         &mut self,
+        gap: u64,
         is_selected: impl Fn(&FoundPartition) -> bool,
     ) -> Result<(), RestoreError> {
         let Findings { partitions, lowered_positions, .. } = &mut self.findings;
@@ -271,7 +270,7 @@ impl<'s> Survivor<'s> {
                 .map(|it| Offset(it.from.cast_unsigned()))
                 .max();
             let end = Offset(found.end).max(self.users.recoveries().reopened_at(found.group));
-            found.next_offset = first_new_offset(end, committed.unwrap_or_default()).0;
+            found.next_offset = first_new_offset(end, committed.unwrap_or_default(), gap).0;
         }
         self.findings.lowered_positions = self.offsets_beyond_end(&self.findings.partitions)?;
         Ok(())
@@ -286,7 +285,7 @@ impl<'s> Survivor<'s> {
         for found in partitions {
             let id = self.catalogue.topics[&found.topic].id;
             let (_, of_topic) = ends.entry(found.topic.clone()).or_insert((id, Vec::new()));
-            of_topic.push(Offset(found.next_offset));
+            of_topic.push(Offset(found.next_offset)..Offset(found.next_offset));
         }
         let mut beyond_end = Vec::new();
         for found in partitions.iter().filter(|it| it.service.as_deref() == Some(groups::SERVICE)) {

@@ -89,7 +89,10 @@ impl<'n> DataDirBuilder<'n> {
                 partition: hosted.partition,
                 replica: hosted.replica.id,
                 founders: placement.founders.clone(),
-                settings: hosted.settings.for_replica(catalogue.protocol).0,
+                settings: hosted
+                    .settings
+                    .for_replica(hosted.replication_factor, catalogue.protocol)
+                    .0,
             };
             let directory = data_dir.path().join(PARTITIONS).join(topic.as_str());
             let directory = directory.join(hosted.partition.to_string());
@@ -160,7 +163,9 @@ impl<'n> DataDirBuilder<'n> {
         let mut ends = TopicEndOffsets::new();
         for (group, name, topic, _) in self.catalogue.partitions() {
             let known = ends.entry(name.clone()).or_insert((topic.id, Vec::new()));
-            known.1.push(self.replica(group).offsets().end);
+            let replica = self.replica(group);
+            let end = replica.offsets().end;
+            known.1.push(replica.gap().map_or(end, |gap| gap.records_end)..end);
         }
         let all: Vec<_> = self.replicas.values().collect();
         let lowered = Mutex::new(Vec::new());
@@ -184,7 +189,8 @@ impl<'n> DataDirBuilder<'n> {
         let mut users = self.origin.users.for_new_cluster();
         for (group, replica) in &self.replicas {
             let gaps = self.origin.users.recoveries().gaps(*group);
-            for gap in gaps.into_iter().filter(|gap| gap.end <= replica.offsets().end) {
+            let own = replica.gap().map(|gap| gap.offsets.clone());
+            for gap in gaps.into_iter().filter(|gap| gap.end <= replica.offsets().end).chain(own) {
                 users.inherit_gap(*group, gap);
             }
         }

@@ -9,9 +9,10 @@ use duramen_model::{Clock, Offset, Record, SystemClock, TopicId, TopicName};
 use duramen_services::groups::{CorrectedGroupRecord, correction};
 use duramen_services::state_machine::KeyValueUpdate;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
-/// The id of each topic, and the end offsets of its partitions.
-pub(super) type TopicEndOffsets = BTreeMap<TopicName, (TopicId, Vec<Offset>)>;
+/// The id of each topic. For each of its partitions, the range from the end of its records to its first new offset.
+pub(super) type TopicEndOffsets = BTreeMap<TopicName, (TopicId, Vec<Range<Offset>>)>;
 
 /// The corrections for one partition of the consumer groups' internal topic, by record key. Only the newest record of
 /// each key is considered.
@@ -27,7 +28,7 @@ impl CommittedOffsetCorrections {
     ) -> Result<(), LogError> {
         let end_of = |topic: &TopicName, partition: u32| {
             let (id, ends) = ends.get(topic)?;
-            Some((*id, *ends.get(partition as usize)?))
+            Some((*id, ends.get(partition as usize)?.clone()))
         };
         let mut offset = Offset(0);
         let now = SystemClock::new().wall();

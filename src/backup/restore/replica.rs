@@ -17,7 +17,7 @@ use duramen_ops::data_dir::ReplicaRecord;
 use parking_lot::Mutex;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// The number of bytes that are read at a time.
 pub(super) const STEP_BYTES: usize = 1 << 20;
@@ -43,6 +43,15 @@ pub(crate) struct RestoredReplicaBuilder {
     directory: PathBuf,
     store: Arc<ColdFileStore>,
     list: Mutex<ColdList>,
+    gap: OnceLock<SkippedOffsets>,
+}
+
+/// The offsets that a replica leaves unused after its restored records.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct SkippedOffsets {
+    pub offsets: Range<Offset>,
+    /// The offset after the last record. It precedes `offsets` if a transaction's marker or aborted records were last.
+    pub records_end: Offset,
 }
 
 impl RestoredReplicaBuilder {
@@ -56,7 +65,8 @@ impl RestoredReplicaBuilder {
         let mark = ReplicaIdentityFile::new(record.group, record.replica);
         mark.write(&*disk, &directory).map_err(io_error_at(&directory))?;
         let store = Arc::new(ColdFileStore::open(Arc::clone(&disk), &directory)?);
-        let replica = Self { record, disk, directory, store, list: Mutex::default() };
+        let replica =
+            Self { record, disk, directory, store, list: Mutex::default(), gap: OnceLock::new() };
         replica.extend_offsets(start..start);
         Ok(replica)
     }
@@ -162,13 +172,21 @@ impl RestoredReplicaBuilder {
     /// Leaves the offsets before `end` unused. The gap ends with a marker that is dated `now`, so consumers' offsets in
     /// the gap stay in range for a whole retention period.
     pub fn skip_to(&self, end: Offset, term: Term, now: Timestamp) -> Result<(), RestoreError> {
-        if end <= self.offsets().end {
+        let offsets = self.offsets().end..end;
+        if offsets.is_empty() {
             return Ok(());
         }
+        let records_end = self.list.lock().files.last().map_or(offsets.start, |file| file.end);
+        self.gap.get_or_init(|| SkippedOffsets { offsets, records_end });
         self.extend_offsets(Offset(0)..end);
         let mut encoder = ColdFileEncoder::new(Offset(end.0 - 1), 0);
         encoder.push_end_marker(end, term, now)?;
         self.add(encoder)
+    }
+
+    /// Returns what [`RestoredReplicaBuilder::skip_to`] has skipped.
+    pub fn gap(&self) -> Option<&SkippedOffsets> {
+        self.gap.get()
     }
 
     /// Copies a cold file from another replica, and verifies all of it.

@@ -10,7 +10,6 @@ use super::target::{LOCK, check_entries, create_own, create_target, io_error_at}
 use super::{OnProgress, RestoreError, Restored};
 use crate::backup::Manifest;
 use crate::log::disk::{Disk, RealDisk};
-use duramen_model::TopicName;
 use duramen_ops::data_dir::{STANDBY, is_initialised};
 use duramen_store::{Location, Store, StoreOptions};
 use rustix::fs::{FlockOperation, flock};
@@ -131,12 +130,12 @@ impl Standby {
         self,
         runtime: &Handle,
         manifest: Manifest,
-        chosen: &[TopicName],
+        scope: super::RestoreScope<'_>,
         on_progress: OnProgress<'_>,
     ) -> Result<Restored, RestoreError> {
         let own = self.path.join(STANDBY);
         let restored =
-            build(&self.store, runtime, Some(&*own), manifest, chosen, &self.path, on_progress)?;
+            build(&self.store, runtime, Some(&*own), manifest, scope, &self.path, on_progress)?;
         fs::remove_dir_all(&own).map_err(io_error_at(&own))?;
         Ok(restored)
     }

@@ -14,7 +14,7 @@ use crate::replicas::files;
 use crate::replicas::uploads::{
     LockedPartitionUploadDir, RestoreStagingArea, read_hard_state, write_vote,
 };
-use duramen_model::{GroupId, Offset, ReplicaId, Term, TopicName};
+use duramen_model::{Clock, GroupId, Offset, ReplicaId, SystemClock, Term, TopicName};
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
@@ -112,13 +112,14 @@ impl<'u> PartitionUpload<'u> {
         Ok(disk.rename(&path, &self.path(name, UPLOAD))?)
     }
 
-    /// Turns the uploaded files in `names` into a replica directory that covers `offsets`. If some files have not been
-    /// uploaded yet, returns their names instead.
+    /// Turns the uploaded files in `names` into a replica directory that covers `offsets`, and leaves the last `gap` of
+    /// them unused. If some files have not been uploaded yet, returns their names instead.
     pub fn seal(
         &self,
         topic: &TopicName,
         names: &[String],
         offsets: Range<Offset>,
+        gap: u64,
         term: Term,
     ) -> Result<Vec<String>, UploadError> {
         if self.is_sealed()? {
@@ -153,13 +154,14 @@ impl<'u> PartitionUpload<'u> {
         };
         let mut cold: Vec<ColdFile> = names.iter().map(described).collect::<Result<_, _>>()?;
         cold.retain(|file| file.end > offsets.start);
+        let restored_end = offsets.end.0.saturating_sub(gap);
         let is_ordered = cold.is_sorted_by(|one, next| one.end <= next.base)
-            && cold.last().is_none_or(|last| last.end <= offsets.end)
-            && [offsets.start.0, offsets.end.0, i64::MAX as u64].is_sorted();
+            && cold.last().is_none_or(|last| last.end.0 <= restored_end)
+            && [offsets.start.0, restored_end, offsets.end.0, i64::MAX as u64].is_sorted();
         if !is_ordered {
             return Err(UploadError::Invalid("the files do not fit the partition's offsets"));
         }
-        self.write_replica(topic, &cold, offsets, term)?;
+        self.write_replica(topic, &cold, offsets, gap, term)?;
         Ok(Vec::new())
     }
 
@@ -188,6 +190,7 @@ impl<'u> PartitionUpload<'u> {
         topic: &TopicName,
         cold: &[ColdFile],
         offsets: Range<Offset>,
+        gap: u64,
         term: Term,
     ) -> Result<(), RestoreError> {
         let disk = Arc::clone(self.locked.disk());
@@ -198,13 +201,14 @@ impl<'u> PartitionUpload<'u> {
             topic,
             offsets.start,
         )?;
-        replica.extend_offsets(offsets);
+        replica.extend_offsets(offsets.start..Offset(offsets.end.0.saturating_sub(gap)));
         for file in cold {
             let from = self.path(&file.name(), UPLOAD);
             let to = replica.path_of(file);
             self.disk().rename(&from, &to).map_err(io_error_at(&to))?;
             replica.add_to_list(file);
         }
+        replica.skip_to(offsets.end, term, SystemClock::new().wall())?;
         replica.finish(term, &[])
     }
 }
@@ -225,7 +229,7 @@ mod tests {
         let partition = PartitionUpload::lock(&uploads, GroupId::LOG);
         let topic = TopicName::new("orders").unwrap();
         for (asked, stored) in [(5, 5), (1_005, 1_005), (5, 1_005)] {
-            partition.seal(&topic, &[], Offset(0)..Offset(0), Term(asked)).unwrap();
+            partition.seal(&topic, &[], Offset(0)..Offset(0), 0, Term(asked)).unwrap();
             let sealed = read_hard_state(&RealDisk, &partition.locked.directory).unwrap().unwrap();
             assert_eq!(sealed.term, Term(stored));
         }

@@ -13,6 +13,7 @@ use duramen_client::wire::notes::two_replicas_warning;
 use duramen_commands::support::path;
 use duramen_commands::{ClusterAddress, Failure, FailureClass};
 use duramen_model::format_duration;
+use duramen_model::{Clock, SystemClock};
 use duramen_ops::settings::ByteSize;
 use duramen_ops::signals::wait_for_stop_signal;
 use duramen_store::{Location, Store};
@@ -41,11 +42,17 @@ pub(super) struct CreateArgs {
     /// Create a full backup that shares no files with earlier backups.
     #[arg(long)]
     full: bool,
-    /// Read back all files of the backup, instead of a sample. Damaged files of earlier backups are not reused, and a
-    /// damaged new file fails the backup.
+    /// Read back all files of the backup. Damaged files of earlier backups are not reused, and a damaged new file fails
+    /// the backup. By default, --keep reads all reused files, --every reads each once a day, and other backups a sample.
     #[arg(long)]
     verify: bool,
-    /// Fail unless the URL already holds a backup. This catches a disk that is not mounted, and a mistyped URL.
+    /// Read only a sample of the reused files, with --every once an hour.
+    #[arg(long, conflicts_with = "verify")]
+    no_verify: bool,
+    /// Back up to a location from which this cluster's earlier backups are gone.
+    #[arg(long, conflicts_with = "require_existing")]
+    start_over: bool,
+    /// Fail unless the URL already holds a backup. This also catches a mistyped URL.
     #[arg(long)]
     require_existing: bool,
     /// Keep running and start a backup at this interval, for example to feed a standby. Press Ctrl-C to stop.
@@ -80,6 +87,9 @@ struct KafkaArgs {
     /// open, or if an end offset or a group's committed offset changes while it runs.
     #[arg(long = "final", requires = "from_kafka", conflicts_with = "every", help_heading = KAFKA_HEADING)]
     is_final: bool,
+    /// Make the final copy although Kafka has share groups, whose offsets cannot be copied.
+    #[arg(long, requires = "is_final", help_heading = KAFKA_HEADING)]
+    force: bool,
     /// Replace each byte of a header key that is not valid UTF-8 with a question mark, instead of failing.
     #[arg(long, requires = "from_kafka", help_heading = KAFKA_HEADING)]
     mask_invalid_header_keys: bool,
@@ -121,7 +131,11 @@ impl CreateArgs {
     async fn origin(&self) -> Result<BackupSourceKind, Failure> {
         let Self { kafka, full: is_full, .. } = self;
         let defaults = BatchLimits::default();
-        let run = BackupRunOptions { series: self.series(), ..BackupRunOptions::default() };
+        let run = BackupRunOptions {
+            series: self.series(),
+            expects_earlier_backups: !self.start_over,
+            ..BackupRunOptions::default()
+        };
         run.limiter.set_rate(self.rate_limit);
         if kafka.from_kafka.is_empty() {
             let (addresses, options) = self.cluster.nodes().await?;
@@ -150,6 +164,7 @@ impl CreateArgs {
             is_full: *is_full,
             run,
             is_final: kafka.is_final,
+            accepts_share_groups: kafka.force,
             masks_header_keys: kafka.mask_invalid_header_keys,
             limits: BatchLimits {
                 batch_bytes_max,
@@ -171,6 +186,7 @@ pub(super) async fn run(args: CreateArgs) -> Result<(), Failure> {
         store,
         taken_ms: None,
         sampled_at: None,
+        read_until: None,
         not_copied: Vec::new(),
     };
     let Some(interval) = args.every else { return runs.run_once().await };
@@ -189,7 +205,9 @@ pub(super) async fn run(args: CreateArgs) -> Result<(), Failure> {
 /// Checks for earlier backups. A directory without any may be the mount point of a missing disk.
 async fn check_destination(args: &CreateArgs, store: &Store) -> Result<(), Failure> {
     let is_directory = Location::parse(&args.place.url).is_ok_and(|url| url.is_directory());
-    if !is_directory && !args.require_existing {
+    // A cluster remembers where its backups went, but Kafka does not.
+    let is_of_kafka = !args.kafka.from_kafka.is_empty();
+    if !(is_directory && is_of_kafka || args.require_existing) {
         return Ok(());
     }
     let is_empty = match backup::names(store).await {
@@ -223,6 +241,8 @@ struct BackupRunner<'a> {
     taken_ms: Option<i64>,
     /// The time at which a backup last read a sample of the reused files.
     sampled_at: Option<Instant>,
+    /// The Unix time in seconds up to which the reused files have had their daily turn to be read.
+    read_until: Option<u64>,
     not_copied: Vec<String>,
 }
 
@@ -254,13 +274,17 @@ impl BackupRunner<'_> {
     }
 
     /// Decides which files the next backup verifies.
-    fn choose_read_back(&mut self) {
+    fn choose_read_back(&mut self, now_seconds: u64) {
         let options = match &mut self.origin {
             BackupSourceKind::Cluster(source) => &mut source.run,
             BackupSourceKind::Kafka(source) => &mut source.run,
         };
         options.read_back = if self.args.verify {
             ReadBack::All
+        } else if let Some(from) = self.read_until.filter(|_| !self.args.no_verify) {
+            ReadBack::InTurn { from, seconds: now_seconds.saturating_sub(from) }
+        } else if self.args.keep.is_some() && self.args.every.is_none() && !self.args.no_verify {
+            ReadBack::Reused
         } else if self.sampled_at.is_none_or(|at| at.elapsed() >= SAMPLE_INTERVAL) {
             self.sampled_at = Some(Instant::now());
             ReadBack::Sample
@@ -270,7 +294,8 @@ impl BackupRunner<'_> {
     }
 
     async fn run_once(&mut self) -> Result<(), Failure> {
-        self.choose_read_back();
+        let now_seconds = SystemClock::new().wall().0.unsigned_abs() / 1000;
+        self.choose_read_back(now_seconds);
         let progress = ProgressReporter::default();
         let store = &self.store;
         if self.taken_ms.is_some()
@@ -281,7 +306,7 @@ impl BackupRunner<'_> {
                 format!("the backups in {} are gone", store.name("")),
             );
             return Err(failure.advice(
-                "check that its disk is mounted; to start over there, run the command again",
+                "check that its disk is mounted; to begin there again, run the command with --start-over",
             ));
         }
         if self.taken_ms.is_some()
@@ -309,6 +334,7 @@ impl BackupRunner<'_> {
             }
         };
         let (manifest, not_copied) = created.map_err(failure::not_created)?;
+        self.read_until = Some(now_seconds);
         let is_first = self.taken_ms.replace(manifest.taken_ms).is_none();
         if is_first && let BackupSourceKind::Kafka(source) = &self.origin {
             note_first_copy(&manifest, source);

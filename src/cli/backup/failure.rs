@@ -30,6 +30,10 @@ pub fn backup_failure(error: BackupError) -> Failure {
             "--no-schemas restores the records anyway; their consumers then need the old cluster's registry, or they \
              may decode them with other schemas",
         ),
+        BackupError::EarlierBackupsGone { .. } => (
+            FailureClass::Io,
+            "check that its disk is mounted; to begin there again, pass --start-over",
+        ),
         BackupError::NoRoom { .. } => (FailureClass::Io, "free some space on the standby's disk"),
         BackupError::NoBackup { .. } | BackupError::Unknown { .. } => {
             (FailureClass::BadInput, "`duramen backup list URL` shows the complete backups")

@@ -1,9 +1,11 @@
 //! `duramen restore --into-cluster`: restores topics from a backup into a running cluster.
 
+use super::gap_text;
 use super::{RestoreArgs, lowered_text, notes, print_json};
 use crate::cli::backup::failure::backup_failure;
 use crate::cli::backup::with_progress;
 use crate::cli::store_flags::note;
+use duramen::backup::kafka::KafkaBackupKind;
 use duramen::backup::{
     ClusterRestoreOptions, Manifest, ProgressReporter, RestoredTopic, restore_into_cluster,
 };
@@ -30,8 +32,11 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
     }
     let (addresses, options) = args.cluster.nodes().await?;
     let manifest = args.load_manifest(store).await?;
-    let names =
-        if args.all_topics { user_topics(&manifest) } else { args.topic.iter().cloned().collect() };
+    let names = if args.all_topics {
+        user_topics(&manifest, args.force)?
+    } else {
+        args.topic.iter().cloned().collect()
+    };
     if names.is_empty() {
         return Err(Failure::new(
             FailureClass::BadInput,
@@ -42,17 +47,18 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
         .into_iter()
         .map(|from| (from.clone(), args.new_name.clone().unwrap_or(from)))
         .collect();
-    notes::before_restore(&manifest, &topics)?;
+    args.check(&manifest, &topics)?;
     if !args.no_retention {
         note_retention(&manifest, &topics);
-        super::retention::note_over_limit(&manifest, &topics);
     }
+    let is_copy = topics.iter().any(|(from, name)| from != name);
     let target = ClusterRestoreOptions {
         addresses,
         options,
         topics,
         disables_retention: args.no_retention,
-        restores_offsets: !args.no_positions,
+        restores_offsets: args.positions || !(args.no_positions || is_copy),
+        offset_gap: args.offset_gap(&manifest),
         restores_schemas: !args.no_schemas,
         retry_timeout: RETRY_TIMEOUT,
     };
@@ -75,17 +81,14 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
         ),
         _ => failure,
     })?;
-    restored.topics.iter().for_each(warn_of_copied_offsets);
     let name = &manifest.name;
     let taken = Timestamp(manifest.taken_ms).rfc3339();
     if args.json {
-        return print_json(&json!({"backup": name, "taken": taken, "restored": restored}));
+        print_json(&json!({"backup": name, "taken": taken, "restored": restored}))?;
+        return check_groups(&restored.omitted_groups);
     }
-    let mut text =
-        format!("backup {name}, taken {taken}\n{}", lowered_text(&restored.lowered_positions));
-    for group in &restored.omitted_groups {
-        text += &format!("no committed offsets for the group {}\n", one_line(group));
-    }
+    let mut text = format!("backup {name}, taken {taken}\n{}", gap_text(target.offset_gap));
+    text += &lowered_text(&restored.lowered_positions);
     if restored.schemas > 0 {
         text += &format!("schemas added to the registry: {}\n", restored.schemas);
     }
@@ -96,18 +99,23 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
             "{from} is restored{name}: partitions {partitions}, records {records}, {size}, groups {groups}\n"
         );
     }
-    stdout::write_text(&text)
+    stdout::write_text(&text)?;
+    check_groups(&restored.omitted_groups)
 }
 
-/// Warns if groups have received committed offsets for a renamed copy, which they may never read.
-fn warn_of_copied_offsets(RestoredTopic { topic, from, groups, .. }: &RestoredTopic) {
-    if topic != from && *groups > 0 {
-        eprintln!(
-            "warning: the groups of {from} now also have committed offsets in {topic}, which \
-             counts towards their lag. If they will not read it, run `duramen topic delete \
-             {topic}`, and restore it with --no-positions"
-        );
+/// Fails if the committed offsets of some groups were rejected, because those groups would start at another position.
+fn check_groups(omitted: &[String]) -> Result<(), Failure> {
+    if omitted.is_empty() {
+        return Ok(());
     }
+    let lines =
+        omitted.iter().map(|it| format!("no committed offsets for the group {}", one_line(it)));
+    Err(Failure::new(
+        FailureClass::Runtime,
+        "the topics are restored, but not all committed offsets",
+    )
+    .cause(lines.collect::<Vec<_>>().join("\n"))
+    .advice("set those offsets with `duramen group reset` before the consumers start"))
 }
 
 /// Warns that `retention_age` may remove restored records. `names` holds each topic's name in the backup and in the
@@ -132,25 +140,23 @@ fn note_retention(manifest: &Manifest, names: &[(TopicName, TopicName)]) {
 }
 
 /// Returns the topics that `--all-topics` selects.
-fn user_topics(manifest: &Manifest) -> BTreeSet<TopicName> {
+fn user_topics(manifest: &Manifest, is_forced: bool) -> Result<BTreeSet<TopicName>, Failure> {
     let mut topics = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
+    let is_of_kafka = KafkaBackupKind::of(manifest).is_some();
+    let mut left_out = Vec::new();
     topics.retain(|name, topic| {
         let has_records = || manifest.files().any(|(of, _)| of.topic == topic.id);
-        // Do not report these two internal topics as left out. Committed offsets and schemas are restored together with
-        // the topics that they belong to.
-        let is_included = matches!(topic.internal(), Some(groups::SERVICE | schemas::SERVICE));
-        match topic.internal() {
-            Some(_) if !is_included && has_records() => {
-                note(&format!("the internal topic {name} is left out"))
-            }
-            Some(_) => {}
-            None if ![FIRST_TOPIC, AUDIT_TOPIC].contains(&name.as_str()) => return true,
-            None if has_records() => note(&format!(
-                "{name} is left out, because the cluster has its own: restore it with --as"
-            )),
-            None => {}
+        match (topic.internal(), name.as_str()) {
+            // Committed offsets and schemas are restored together with the topics that they belong to.
+            (Some(groups::SERVICE | schemas::SERVICE), _) => {}
+            (None, name) if ![FIRST_TOPIC, AUDIT_TOPIC].contains(&name) => return true,
+            _ if !has_records() => {}
+            (Some(_), _) => left_out.push(format!("the internal topic {name} is left out")),
+            (None, AUDIT_TOPIC) if !is_of_kafka => note(&notes::taken_name(AUDIT_TOPIC)),
+            (None, name) => left_out.push(notes::taken_name(name)),
         }
         false
     });
-    topics.into_keys().collect()
+    notes::leave_out(&left_out, is_forced)?;
+    Ok(topics.into_keys().collect())
 }

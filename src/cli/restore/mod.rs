@@ -13,15 +13,15 @@ use super::backup::failure::backup_failure;
 use super::store_flags::ObjectStoreFlags;
 use clap::ArgGroup;
 use duramen::backup::restore::{
-    LoweredPosition, OnProgress, RestoreError, Restored, RestoredAccess, check_target,
-    end_access_control, end_retention, restore,
+    LoweredPosition, OFFSET_GAP_MAX, OnProgress, RestoreError, RestoreScope, Restored,
+    RestoredAccess, check_target, default_offset_gap, end_access_control, end_retention, restore,
 };
 use duramen::backup::{self, BackupError, Manifest, other_clusters};
 use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::support::{path, stdout};
 use duramen_commands::{ClusterAddress, Failure, FailureClass, block_on};
 use duramen_model::escape::one_line;
-use duramen_model::{Timestamp, TopicName, format_size, with_causes};
+use duramen_model::{Clock, SystemClock, Timestamp, TopicName, format_size, with_causes};
 use duramen_ops::data_dir::{STANDBY, is_initialised};
 use duramen_store::Store;
 use serde_json::json;
@@ -47,9 +47,9 @@ pub struct RestoreArgs {
     #[arg(required_unless_present = "finish")]
     url: Option<String>,
     /// The data directory of the new node. It must be new or empty.
-    #[arg(long, value_name = "DIR", value_parser = path::path(), conflicts_with_all = ["addr", "new_name", "all_topics", "no_positions", "no_schemas"])]
+    #[arg(long, value_name = "DIR", value_parser = path::path(), conflicts_with_all = ["addr", "new_name", "all_topics", "no_positions", "positions", "no_schemas"])]
     data_dir: Option<PathBuf>,
-    /// The backup to restore, as shown by `duramen backup list` [default: the newest, of any cluster].
+    /// The backup to restore, as shown by `duramen backup list` [default: the newest, if all are of one cluster].
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
     /// Restore the newest backup of this cluster, as shown by `duramen backup list`.
@@ -63,6 +63,17 @@ pub struct RestoreArgs {
     /// retention age or size are deleted within seconds.
     #[arg(long)]
     no_retention: bool,
+    /// Restore even if retention will delete all records of a partition at once.
+    #[arg(long, conflicts_with_all = ["no_retention", "follow"])]
+    apply_retention: bool,
+    /// Accept a copy of Kafka that was made without --final, and so may lack records.
+    #[arg(long, conflicts_with = "follow")]
+    rehearsal: bool,
+    /// Go on without the topics that cannot be restored under their own names.
+    #[arg(long, conflicts_with = "follow")]
+    force: bool,
+    #[command(flatten)]
+    gap: GapArgs,
     /// Turn access control off in the new cluster, so that every client has full access.
     #[arg(long, conflicts_with_all = ["into_cluster", "follow"])]
     no_access_control: bool,
@@ -79,16 +90,19 @@ pub struct RestoreArgs {
     /// Restore all topics in the backup, except internal topics, `log` and `_audit`.
     #[arg(long, help_heading = INTO_CLUSTER_HEADING)]
     all_topics: bool,
-    /// Do not restore the groups' committed offsets (positions), for example for a copy that the groups will not read.
+    /// Do not restore the groups' committed offsets (positions). This is the default with --as.
     #[arg(long, help_heading = INTO_CLUSTER_HEADING)]
     no_positions: bool,
+    /// With --as, restore the committed offsets too, for groups that will move to the copy.
+    #[arg(long, conflicts_with = "no_positions", help_heading = INTO_CLUSTER_HEADING)]
+    positions: bool,
     /// Do not restore schemas. The records are restored even if their schema ids refer to different schemas in the
     /// running cluster's registry.
     #[arg(long, help_heading = INTO_CLUSTER_HEADING)]
     no_schemas: bool,
     /// Run as a standby: keep the data directory up to date with a cluster's newest backup. If the URL holds backups of
     /// several clusters, select one with --cluster-id, or by passing one of its backups to --backup.
-    #[arg(long, conflicts_with_all = ["into_cluster", "topic", "no_retention"], help_heading = STANDBY_HEADING)]
+    #[arg(long, conflicts_with_all = ["into_cluster", "topic", "no_retention", "offset_gap", "reuse_offsets"], help_heading = STANDBY_HEADING)]
     follow: bool,
     /// Interval between checks for a newer backup [default: 2s].
     #[arg(long, value_name = "TIME", value_parser = super::backup::parse_interval, requires = "follow", help_heading = STANDBY_HEADING)]
@@ -104,6 +118,26 @@ pub struct RestoreArgs {
     cluster: ClusterAddress,
     #[command(flatten)]
     flags: ObjectStoreFlags,
+}
+
+/// The options that decide where partitions continue after records were lost.
+#[derive(Debug, clap::Args)]
+#[command(about = None, long_about = None)]
+struct GapArgs {
+    /// Leave this many offsets unused in each partition. It must exceed the number of records that were lost [default:
+    /// a billion, and for a backup ten million more for each second of its age].
+    #[arg(long, value_name = "OFFSETS", value_parser = clap::value_parser!(u64).range(..=OFFSET_GAP_MAX))]
+    offset_gap: Option<u64>,
+    /// Leave no gap. New records take the offsets of lost ones, so a consumer that keeps its own offsets may miss them.
+    #[arg(long, conflicts_with = "offset_gap")]
+    reuse_offsets: bool,
+}
+
+impl GapArgs {
+    /// Returns the size of the gap, if the user has chosen one.
+    fn size(&self) -> Option<u64> {
+        self.offset_gap.or(self.reuse_offsets.then_some(0))
+    }
 }
 
 /// Runs `duramen restore`.
@@ -123,8 +157,8 @@ pub fn run_restore(args: RestoreArgs) -> Result<(), Failure> {
     check_target(&directory).map_err(restore_failure)?;
     run_blocking(Box::new(move |runtime| {
         let manifest = runtime.block_on(args.load_manifest(&store))?;
-        args.build(manifest, &directory, |manifest, show| {
-            restore((&store, runtime), manifest, &args.topic, &directory, show)
+        args.build(manifest, &directory, |manifest, scope, show| {
+            restore((&store, runtime), manifest, scope, &directory, show)
         })
     }))
 }
@@ -147,7 +181,7 @@ impl RestoreArgs {
     async fn load_manifest(&self, store: &Store) -> Result<Manifest, Failure> {
         let manifest = self.open_backup(store).await.map_err(backup_failure)?;
         if !self.names_source() {
-            note_other_clusters(store, &manifest).await;
+            check_only_cluster(store, &manifest).await?;
         }
         if self.backup.is_none() {
             notes::warn_of_later_attempt(store, &manifest).await;
@@ -159,18 +193,32 @@ impl RestoreArgs {
         Ok(manifest)
     }
 
+    fn offset_gap(&self, manifest: &Manifest) -> u64 {
+        self.gap.size().unwrap_or_else(|| default_offset_gap(manifest, SystemClock::new().wall()))
+    }
+
+    /// Refuses a restore that would bring back less than the user expects, and prints notes about the rest. `topics`
+    /// holds each topic's name in the backup and after the restore.
+    fn check(&self, manifest: &Manifest, topics: &[(TopicName, TopicName)]) -> Result<(), Failure> {
+        notes::before_restore(manifest, topics, self.rehearsal)?;
+        if !self.no_retention && !self.apply_retention {
+            retention::check_not_expired(manifest, topics, SystemClock::new().wall())?;
+        }
+        if !self.no_retention {
+            retention::note_over_limit(manifest, topics);
+        }
+        Ok(())
+    }
+
     /// Calls `build` to create the new node's directory from the manifest, and prints the result.
     fn build(
         &self,
         mut manifest: Manifest,
         directory: &Path,
-        build: impl FnOnce(Manifest, OnProgress<'_>) -> Result<Restored, RestoreError>,
+        build: impl FnOnce(Manifest, RestoreScope<'_>, OnProgress<'_>) -> Result<Restored, RestoreError>,
     ) -> Result<(), Failure> {
-        let topics = notes::topics_of_new_node(&manifest, &self.topic);
-        notes::before_restore(&manifest, &topics)?;
-        if !self.no_retention {
-            retention::note_over_limit(&manifest, &topics);
-        }
+        self.check(&manifest, &notes::topics_of_new_node(&manifest, &self.topic, self.force)?)?;
+        let scope = RestoreScope { topics: &self.topic, offset_gap: self.offset_gap(&manifest) };
         if self.no_access_control {
             end_access_control(&mut manifest).map_err(restore_failure)?;
         }
@@ -185,14 +233,15 @@ impl RestoreArgs {
         let taken = Timestamp(manifest.taken_ms).rfc3339();
         let progress = ProgressLine::begin(Some(manifest.bytes()));
         let restored =
-            build(manifest, &|done, total| progress.show(done, total, "restoring".into()));
+            build(manifest, scope, &|done, total| progress.show(done, total, "restoring".into()));
         progress.end();
         let restored = restored.map_err(restore_failure)?;
         access.into_iter().for_each(note_access);
         if self.json {
             return print_json(&json!({"backup": name, "taken": taken, "restored": restored}));
         }
-        let lowered = lowered_text(&restored.lowered_positions);
+        let lowered =
+            [gap_text(scope.offset_gap), lowered_text(&restored.lowered_positions)].concat();
         let outcome = outcome_text(&restored, directory);
         stdout::write_text(&format!("backup {name}, taken {taken}\n{lowered}{outcome}"))
     }
@@ -224,36 +273,30 @@ async fn missing_topic_failure(store: &Store, chosen: &Manifest, topic: &TopicNa
     .advice(advice)
 }
 
-/// Tells the user which backup is restored if the store has backups of several clusters, because the newest may not be
-/// the intended one.
-async fn note_other_clusters(store: &Store, chosen: &Manifest) {
-    let (others, fault) = other_clusters(store, chosen).await;
-    if !others.is_empty() {
-        eprintln!(
-            "warning: there are backups of {} clusters, and no --cluster-id. The newest is \
-             restored: {} of cluster {}, with {} records",
-            others.len() + 1,
-            chosen.name,
-            one_line(&chosen.cluster_id),
-            chosen.records()
-        );
-    }
-    for other in &others {
-        eprintln!(
-            "note: the newest of the other cluster {} was taken {}, with {} records; to restore \
-             it instead, start over with --backup {}",
-            one_line(&other.cluster_id),
-            Timestamp(other.taken_ms).rfc3339(),
-            other.records,
-            other.name
-        );
-    }
-    if let Some(fault) = fault {
-        eprintln!(
+/// Fails if the store has backups of several clusters, because the newest may not be the intended one.
+async fn check_only_cluster(store: &Store, newest: &Manifest) -> Result<(), Failure> {
+    let (others, fault) = other_clusters(store, newest).await;
+    match fault {
+        Some(fault) if fault.is_of_store() => return Err(backup_failure(fault)),
+        Some(fault) => eprintln!(
             "note: an older backup may belong to another cluster: {}",
             one_line(&with_causes(&fault))
-        );
+        ),
+        None => {}
     }
+    if others.is_empty() {
+        return Ok(());
+    }
+    let choice = |cluster_id: &str, taken_ms: i64, records: u64| {
+        let taken = Timestamp(taken_ms).rfc3339();
+        format!("--cluster-id {} (taken {taken}, with {records} records)", one_line(cluster_id))
+    };
+    let mut choices = vec![choice(&newest.cluster_id, newest.taken_ms, newest.records())];
+    choices.extend(others.iter().map(|it| choice(&it.cluster_id, it.taken_ms, it.records)));
+    let error = format!("{} holds backups of {} clusters", store.name(""), choices.len());
+    Err(Failure::new(FailureClass::BadInput, error)
+        .cause("a node that has lost its disk, and each restored cluster, count as new clusters")
+        .advice(format!("choose one, or name a backup with --backup:\n{}", choices.join("\n"))))
 }
 
 fn note_access(access: RestoredAccess) {
@@ -285,6 +328,13 @@ fn run_blocking(work: BlockingRestoreTask) -> Result<(), Failure> {
 
 fn print_json(value: &serde_json::Value) -> Result<(), Failure> {
     stdout::write_json(&format!("{value}\n"))
+}
+
+fn gap_text(offset_gap: u64) -> String {
+    match offset_gap {
+        0 => String::new(),
+        _ => "new records follow a gap, so that none takes the offset of a lost one\n".into(),
+    }
 }
 
 fn lowered_text(lowered_offsets: &[LoweredPosition]) -> String {

@@ -25,30 +25,45 @@ pub(super) async fn warn_of_later_attempt(store: &Store, newest: &Manifest) {
 pub(super) fn topics_of_new_node(
     manifest: &Manifest,
     chosen: &[TopicName],
-) -> Vec<(TopicName, TopicName)> {
+    is_forced: bool,
+) -> Result<Vec<(TopicName, TopicName)>, Failure> {
     let mut names = chosen.to_vec();
     if names.is_empty() {
         let topics = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
         if topics.contains_key(AUDIT_TOPIC) && KafkaBackupKind::of(manifest).is_some() {
-            note(&format!(
-                "Kafka's topic {AUDIT_TOPIC} is left out, because the audit log has that name: {}",
-                renaming_advice(AUDIT_TOPIC)
-            ));
+            leave_out(&[taken_name(AUDIT_TOPIC)], is_forced)?;
             names.extend(topics.into_keys().filter(|name| name.as_str() != AUDIT_TOPIC));
         } else {
             names.extend(topics.into_keys());
         }
     }
-    names.into_iter().map(|name| (name.clone(), name)).collect()
+    Ok(names.into_iter().map(|name| (name.clone(), name)).collect())
+}
+
+/// Explains why a topic that has the name of a built-in one is left out.
+pub(super) fn taken_name(topic: &str) -> String {
+    format!("{topic} is left out, because the cluster has its own: {}", renaming_advice(topic))
+}
+
+/// Fails if topics with records are left out for the given `reasons`, unless the user has accepted that.
+pub(super) fn leave_out(reasons: &[String], is_forced: bool) -> Result<(), Failure> {
+    if reasons.is_empty() || is_forced {
+        reasons.iter().for_each(|reason| note(reason));
+        return Ok(());
+    }
+    Err(Failure::new(FailureClass::BadInput, "not all topics of the backup can be restored")
+        .cause(reasons.join("\n"))
+        .advice("pass --force to restore the others; nothing was changed"))
 }
 
 /// Prints the notes and warnings. `names` holds each topic's name in the backup and after the restore.
 ///
 /// # Errors
-/// A topic copied from Kafka would be restored under the name of the audit topic.
+/// A topic copied from Kafka would be restored under the name of the audit topic, or the copy is not final.
 pub(super) fn before_restore(
     manifest: &Manifest,
     names: &[(TopicName, TopicName)],
+    is_rehearsal: bool,
 ) -> Result<(), Failure> {
     let copy_kind = KafkaBackupKind::of(manifest);
     if copy_kind.is_some()
@@ -59,19 +74,20 @@ pub(super) fn before_restore(
             Failure::new(FailureClass::BadInput, error).advice(renaming_advice(from.as_str()))
         );
     }
-    if copy_kind == Some(KafkaBackupKind::Preliminary) {
-        eprintln!(
-            "warning: the backup {} is not marked as a final copy, so it lacks whatever Kafka has \
-             received since {}. For the cut-over, stop Kafka's clients and copy with --final until \
-             that succeeds",
-            manifest.name,
-            Timestamp(manifest.taken_ms).rfc3339()
-        );
+    if copy_kind == Some(KafkaBackupKind::Preliminary) && !is_rehearsal {
+        let error = format!("the backup {} is not marked as a final copy", manifest.name);
+        let taken = Timestamp(manifest.taken_ms).rfc3339();
+        return Err(Failure::new(FailureClass::BadInput, error)
+            .cause(format!("it lacks whatever Kafka has received since {taken}"))
+            .advice(
+                "for the cut-over, stop Kafka's clients and copy with --final until that succeeds; \
+                 to restore this copy all the same, pass --rehearsal",
+            ));
     }
     if let Some((_, name)) = names.iter().find(|(from, _)| from.as_str() == SCHEMAS_TOPIC) {
         note(&format!(
             "the registry does not read the topic {name}. Unless that is done, run `duramen schema \
-             import --from URL` before any producer starts, or a new schema gets the id of old records"
+             import --from URL` before the applications start"
         ));
     }
     note_replication(manifest, names);

@@ -7,6 +7,7 @@ use duramen_commands::support::consent::UserConfirmation;
 use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::support::{path, stdout, table};
 use duramen_commands::{Failure, FailureClass};
+use duramen_metadata::cluster::recovery::OFFSET_MARGIN;
 use duramen_model::escape::one_line;
 use serde_json::json;
 use std::io::IsTerminal;
@@ -27,9 +28,12 @@ pub struct RecoverArgs {
     /// Leave out the damaged replicas of this partition, or with TOPIC/NUMBER@NODE only that node's; repeatable.
     #[arg(long, value_name = "TOPIC/NUMBER")]
     without: Vec<String>,
-    /// Continue each replicated partition a billion offsets later, so that no new record takes a lost record's offset.
-    #[arg(long)]
+    /// Continue each replicated partition after a gap, so that no new record takes a lost record's offset. This is the
+    /// default.
+    #[arg(long, conflicts_with = "reuse_offsets")]
     skip_lost_offsets: bool,
+    #[command(flatten)]
+    gap: super::GapArgs,
     /// Do not ask for confirmation.
     #[arg(long, short)]
     yes: bool,
@@ -51,8 +55,10 @@ pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
         let tier = store.as_ref().map(|store| (store, runtime));
         let mut survivor =
             Survivor::open_all(&args.survivors, &args.without, tier).map_err(restore_failure)?;
-        if args.skip_lost_offsets {
-            survivor.skip_offsets(FoundPartition::may_reuse_offsets).map_err(restore_failure)?;
+        if let gap @ 1.. = args.gap.size().unwrap_or(OFFSET_MARGIN) {
+            survivor
+                .skip_offsets(gap, FoundPartition::may_reuse_offsets)
+                .map_err(restore_failure)?;
         }
         let found = &survivor.findings;
         let can_prompt = std::io::stdin().is_terminal();
@@ -62,12 +68,6 @@ pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
             eprint!("{}", duramen_model::escape::lines(&findings_text(found)));
         } else if !args.yes {
             print_json(&json!({"found": found, "restored": null}))?;
-        }
-        if found.partitions.iter().any(FoundPartition::may_reuse_offsets) {
-            eprintln!(
-                "warning: new records will take the offsets of any that the survivors lack, so a consumer \
-                 that stores its own offsets may miss them; --skip-lost-offsets prevents that"
-            );
         }
         if !args.yes && !can_prompt {
             let error = "nothing was done: standard input is not a terminal, so confirmation is \

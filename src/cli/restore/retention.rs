@@ -1,8 +1,36 @@
-//! Warns about topics that exceed their size limit, from which retention will delete records soon after the restore.
+//! Finds the topics from which retention will delete records soon after the restore.
 
 use crate::cli::store_flags::note;
 use duramen::backup::{Manifest, Partition};
+use duramen_commands::{Failure, FailureClass};
+use duramen_model::Timestamp;
 use duramen_model::{TopicName, format_size};
+
+/// Fails if all records of a partition are older than its topic's `retention_age`.
+pub(super) fn check_not_expired(
+    manifest: &Manifest,
+    topics: &[(TopicName, TopicName)],
+    now: Timestamp,
+) -> Result<(), Failure> {
+    let Ok((catalogue, _)) = manifest.snapshot() else { return Ok(()) };
+    let newest = |partition: &Partition| partition.files.iter().filter_map(|it| it.newest()).max();
+    let expires = |from: &TopicName| {
+        let topic = catalogue.topics.get(from).filter(|topic| topic.settings.has_retention())?;
+        let age = topic.settings.duration("retention_age")?;
+        let limit = now.0.saturating_sub(i64::try_from(age.as_millis()).ok()?);
+        let partitions = manifest.partitions.iter().filter(|it| it.topic == topic.id);
+        partitions.filter_map(newest).find(|newest| newest.0 < limit)
+    };
+    let expired = topics.iter().filter(|(from, _)| expires(from).is_some());
+    let expired: Vec<_> = expired.map(|(_, name)| name.as_str()).collect();
+    if expired.is_empty() {
+        return Ok(());
+    }
+    let error = format!("retention would at once empty partitions of {}", expired.join(", "));
+    Err(Failure::new(FailureClass::BadInput, error)
+        .cause("their records are older than the topic's retention_age")
+        .advice("keep the records with --no-retention, or let them go with --apply-retention"))
+}
 
 /// Prints a note for each topic that has a partition larger than its `retention_bytes`. Each pair in `topics` is a
 /// topic's name in the backup and its name after the restore.

@@ -1,6 +1,6 @@
 //! `duramen restore --follow` keeps a local copy of the newest backup (a standby), and `--finish` restores that copy.
 
-use super::{RestoreArgs, note_other_clusters, print_json, restore_failure, run_blocking};
+use super::{RestoreArgs, check_only_cluster, print_json, restore_failure, run_blocking};
 use crate::cli::backup::failure::{backup_failure, failure_with_context};
 use crate::cli::backup::report::{age_ms, format_lag};
 use crate::cli::backup::with_progress;
@@ -127,7 +127,7 @@ async fn keep_current(
         (_, Some(named)) => follower.choose(&named).map_err(backup_failure)?,
         (None, None) => {
             if let Ok(newest) = backup::open(store, None).await {
-                note_other_clusters(store, &newest).await;
+                check_only_cluster(store, &newest).await?;
             }
         }
         (Some(_), None) => {}
@@ -248,8 +248,8 @@ pub(super) fn finish(
         }
         let none = || backup_failure(BackupError::NoBackup { place: standby.store.name("") });
         let manifest = follower.local_manifest().cloned().ok_or_else(none)?;
-        args.build(manifest, &directory, |manifest, show| {
-            standby.finish(runtime, manifest, &args.topic, show)
+        args.build(manifest, &directory, |manifest, scope, show| {
+            standby.finish(runtime, manifest, scope, show)
         })
     }))
     .inspect_err(|_| {

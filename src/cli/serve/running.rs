@@ -191,13 +191,6 @@ async fn announce(node: &Node, notifier: &ServiceManagerNotifier, logger: &Logge
         // This is not fatal. The node must serve even on a full disk, and its addresses are also logged below.
         warn!(logger, "cannot write ports.json to the data directory"; "error" => %error);
     }
-    if !node.data_dir().keeps_names() {
-        warn!(
-            logger,
-            "the file system of the data directory cannot sync directories (shared folders, 9p \
-            and old CIFS): after a power cut of the host files may be missing; keep data on a local disk"
-        );
-    }
     notifier.ready(state.name());
     info!(logger, "ready"; "state" => state.name(), "node_id" => node.node_id(), node.ports());
     for (listener, addr) in node.ports().listeners() {

@@ -40,7 +40,7 @@ pub(super) fn too_large(
     let next = if let Some(file_bytes) = excess.kept_file_bytes.or(excess.kept_segment_bytes) {
         advice = format!(
             "to remove all records of the topic now: duramen topic alter {topic} --set \
-             retention_age=1s, and once they are gone, set retention_age back"
+             retention_age=1s --yes, and once they are gone, set retention_age back"
         );
         format!(
             "its oldest file has {}, and stays until the newer records alone reach the limit",

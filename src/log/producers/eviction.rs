@@ -24,12 +24,14 @@ pub(super) fn base_limit() -> u32 {
 impl ProducerTable {
     /// Raises the limit so that the next batch evicts no producer, unless the table has reached its capacity.
     pub(crate) fn make_room(&mut self) {
-        let count = self.by_last_offset.len();
-        if count == self.producers_max as usize
-            && count < knob!("producers.capacity", CAPACITY, [6, 10])
-        {
+        if self.by_last_offset.len() == self.producers_max as usize && self.free_places() > 0 {
             self.producers_max += 1;
         }
+    }
+
+    /// Returns how many more producers fit before a new one must replace an old one.
+    pub(crate) fn free_places(&self) -> usize {
+        knob!("producers.capacity", CAPACITY, [6, 10]).saturating_sub(self.by_last_offset.len())
     }
 
     /// Returns whether the table has non-transactional producers beyond those that it always keeps.

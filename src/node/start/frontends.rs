@@ -42,6 +42,7 @@ impl NodeStartupDeps {
             topics: Topics::new(topics.clone()),
             forwarder,
             quotas: ClientQuotaEnforcer::default(),
+            client_stream: 0,
         }
     }
 
@@ -125,6 +126,11 @@ impl NodeStartupDeps {
                 Some(_) => topic_settings::to_catalogue_value,
                 None => topic_settings::without_store,
             },
+            default_retention: (
+                self.settings.log.retention_age,
+                self.settings.log.retention_bytes.map(|size| size.bytes()),
+            ),
+            end_offsets: Arc::clone(&groups.end_offsets),
             directory: self.start_directory(topics),
             schemas: self.start_schema_registry(topics),
             backups: self.backups(topics, &transactions, metrics),

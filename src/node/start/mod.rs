@@ -64,6 +64,7 @@ use duramen_frontends::peers::connection_pool::PeerConnectionPool;
 use duramen_guards::tls::{ExpectedServer, Tls};
 use duramen_guards::{OpenFiles, chance_of_machine};
 use duramen_model::Clock;
+use duramen_model::Durability;
 use duramen_observe::metrics::MetricsSource;
 use duramen_observe::{CrashSink, Hub, HubLimits, Instruments, InvalidRequestLog, MessageFilter};
 use duramen_ops::audit::AuditLog;
@@ -222,6 +223,15 @@ impl NodeStartupDeps {
         log_options(&settings.log).validate()?;
         data_dir::check_ownership(&settings.data_dir)?;
         let data_dir = Arc::new(DataDir::open(&settings.data_dir)?);
+        if settings.log.durability != Durability::Os && !data_dir.keeps_names() {
+            let reason = "its file system cannot sync directories (shared folders, 9p and old CIFS), so \
+                          a power cut could lose records: use a local disk, or pass --durability os";
+            return Err(crate::log::LogError::InvalidOption {
+                field: "data_dir",
+                reason: reason.into(),
+            }
+            .into());
+        }
         mirror::check(&data_dir, mirrored)?;
         eviction::check_directory(&*surroundings.disk, &settings.data_dir)?;
         check_controller_directory(&*surroundings.disk, &settings.data_dir, data_dir.cluster())?;

@@ -1,6 +1,7 @@
 //! Starts the replicated services. Each service has one function here.
 
 use super::NodeStartupDeps;
+use crate::actors::tiering::StoreTokenFile;
 use crate::actors::tiering::{self, TieringActor, TieringActorDeps};
 use crate::backup::node::{BackupRequestHandler, TopicRestoreService};
 use crate::hosting::directory::ServiceDirectoryHandle;
@@ -57,6 +58,11 @@ impl NodeStartupDeps {
             store,
             is_directory: self.settings.store.url.as_ref().is_some_and(Location::is_directory),
             proposed_marker: Arc::default(),
+            token: Arc::new(StoreTokenFile::new(
+                Arc::clone(&self.partition_context.disk),
+                &self.settings.data_dir,
+            )),
+            founders: self.settings.cluster.founders.len(),
             access: Arc::clone(&access),
             replicas: Arc::new(replicas),
             control: Arc::clone(control),
@@ -193,7 +199,14 @@ impl NodeStartupDeps {
         }
         let context = self.partition_context.clone();
         let control = Arc::clone(&topics.groups.view.control);
-        eviction::spawn(&self.root, context.clone(), partitions.clone(), Arc::clone(&control));
+        let cluster = (Arc::clone(&control), topics.groups.view.presence.clone());
+        eviction::spawn(
+            &self.root,
+            context.clone(),
+            partitions.clone(),
+            cluster,
+            self.data_dir.was_empty(),
+        );
         let recovery = RecoveryDeps {
             context,
             control,

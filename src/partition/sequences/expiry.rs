@@ -53,8 +53,8 @@ impl ProducerExpiry {
         self.forgotten_before
     }
 
-    /// Lets a leader keep the producers that may still retry, and decides whether it admits new ones. A follower cannot
-    /// reject a batch, so it protects none.
+    /// Keeps the producers that may still retry, and decides whether a leader admits new ones. A follower cannot reject
+    /// a batch, so it exceeds its memory budget instead, since it may have to recognise those retries as the next leader.
     pub fn protect_retries(
         &mut self,
         sequences: &mut ProducerSequenceTracker,
@@ -62,11 +62,11 @@ impl ProducerExpiry {
         now: Duration,
     ) {
         let recent_from = self.retry_window.advance(sequences.committed.applied_end(), now);
-        self.protected_from = is_leader.then_some(recent_from);
+        self.protected_from = Some(recent_from);
         let pool = self.memory.pool();
-        let is_full = is_leader
-            && pool.free_bytes() < PRODUCER_MEMORY_BYTES
+        sequences.protects_oldest = is_leader
             && sequences.committed.next_to_evict().is_some_and(|offset| offset >= recent_from);
+        let is_full = sequences.protects_oldest && pool.free_bytes() < PRODUCER_MEMORY_BYTES;
         if is_full && !sequences.rejects_new_producers {
             pool.count_shortage();
         }

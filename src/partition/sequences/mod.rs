@@ -88,7 +88,9 @@ pub(crate) struct ProducerSequenceTracker {
     is_unsaved: bool,
     /// Whether the open or aborted transactions have changed since they were last published to readers.
     is_unpublished: bool,
-    /// Whether a new producer would replace one that may still retry.
+    /// Whether the producer that a new one would replace may still retry.
+    protects_oldest: bool,
+    /// Whether that producer would be replaced for lack of memory.
     rejects_new_producers: bool,
 }
 
@@ -297,7 +299,9 @@ impl ProducerSequenceTracker {
         let facts = &batch.facts;
         let under_way = self.in_flight.get(&facts.producer_id).into_iter().flatten();
         let newest = under_way.rev().find(|other| !matches!(other.kind, BatchKind::Marker { .. }));
-        if self.rejects_new_producers
+        let is_at_capacity =
+            self.protects_oldest && self.committed.free_places() <= self.in_flight.len();
+        if (self.rejects_new_producers || is_at_capacity)
             && batch.kind == BatchKind::Plain
             && newest.is_none()
             && !self.committed.has_producer(facts.producer_id)

@@ -73,7 +73,7 @@ pub(super) fn admit(
 }
 
 pub(super) fn too_many_producers() -> ProduceError {
-    let message = "the leader has no memory for another producer; nothing was stored: retry, reuse \
+    let message = "the leader has no room for another producer; nothing was stored: retry, reuse \
                    producers, or raise node.memory_bytes";
     ProduceError::Overloaded { message: message.into(), retry_after: RETRY_AFTER }
 }

@@ -21,6 +21,7 @@ use crate::log::journal::{JournalFiles, LogKey};
 use crate::replicas::uploads::read_hard_state;
 use crate::tiering::{self, PartitionObjectListing};
 use crate::tree::task::blocking;
+use duramen_metadata::cluster::recovery::OFFSET_MARGIN;
 use duramen_metadata::cluster::recovery::Survey;
 use duramen_metadata::coverage_point;
 use duramen_model::{GroupId, Offset, ReplicaId, Timestamp, with_causes};
@@ -180,7 +181,7 @@ impl ReplicaRebuild {
         }
         coverage_point!("recovery.records-copied");
         let end = replica.offsets().end;
-        let next = first_new_offset(end.max(known_end), service_inputs.known_end);
+        let next = first_new_offset(end.max(known_end), service_inputs.known_end, OFFSET_MARGIN);
         replica.skip_to(next, frozen.term, self.now)?;
         replica.finish(frozen.term, &service_inputs.records)?;
         Ok(end..next)

@@ -49,7 +49,9 @@ def ready_pods() -> list[str]:
 
 
 def roll_out(*flags: str, tag: str = "latest", replicas: int = 3, deploy: Path = DEPLOY) -> None:
-    run(deploy / "ci/rollout", NAMESPACE, IMAGE, tag, f"--set=replicas={replicas}", *flags)
+    # The test has one machine. The previous chart lacks the value, and permits that.
+    shared = ["--set=sharedMachines=true"] if deploy == DEPLOY else []
+    run(deploy / "ci/rollout", NAMESPACE, IMAGE, tag, f"--set=replicas={replicas}", *shared, *flags)
     names = [f"duramen-{number}" for number in range(replicas)]
     until(f"{replicas} pods", lambda: sorted(pods()) == names)
     assert sorted(node["name"] for node in members()) == names, members()

@@ -54,7 +54,7 @@ def install() -> None:
     shutil.copy(PACKAGE, "duramen-cluster")
     for machine in MACHINES:
         boot(machine)
-        on(machine, manual_block("operate/production.md", "systemctl mask").replace("n1/", f"{machine}/"))
+        on(machine, manual_block("operate/production.md", "apt-get install -y ./duramen").replace("n1/", f"{machine}/"))
     os.environ["DURAMEN_ADDR"] = ",".join(f"{machine}.example.net" for machine in MACHINES)
     os.environ["DURAMEN_TLS_DIR"] = os.path.abspath("duramen-cluster/admin")
     until_healthy()

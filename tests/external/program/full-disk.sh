@@ -138,12 +138,12 @@ fi
 began=$SECONDS topic=events
 case $step in
   size)
-    await "the size is lowered" client topic alter events --set retention_bytes=1KiB
+    await "the size is lowered" client topic alter events --set retention_bytes=1KiB --yes
     await "the segments are closed" client topic alter events --set segment_age_max=1s
     undo=(--set segment_age_max= --set retention_bytes=1GiB)
     ;;
   age)
-    await "the age is lowered" client topic alter events --set retention_age=1s
+    await "the age is lowered" client topic alter events --set retention_age=1s --yes
     undo=(--set retention_age=)
     ;;
   delete)

@@ -123,7 +123,14 @@ fn run_seed(seed: u64) {
     new.stop_node(1);
     std::fs::remove_dir_all(&directory).unwrap();
     let newest = block_on(backup::open(&store, None)).unwrap();
-    restore((&store, &runtime()), newest, &[], &directory, &|_, _| {}).unwrap();
+    restore(
+        (&store, &runtime()),
+        newest,
+        duramen::backup::restore::RestoreScope { topics: &[], offset_gap: 0 },
+        &directory,
+        &|_, _| {},
+    )
+    .unwrap();
     new.restart(1);
     assert!(consumed(&new) == records, "the restored topic lacks records");
 }

@@ -4,7 +4,7 @@ use crate::harness::binary::run;
 use duramen::testing::Cluster;
 
 #[test]
-fn leaving_too_few_nodes_is_a_warning_or_on_request_an_error() {
+fn leaving_too_few_nodes_needs_force() {
     let cluster = Cluster::start(4);
     let address = cluster.node(1).rpc_addr().to_string();
     let node_command = |arguments: &str| {
@@ -16,12 +16,12 @@ fn leaving_too_few_nodes_is_a_warning_or_on_request_an_error() {
     assert!(succeeded && !errors.contains("remaining nodes"), "{errors}");
 
     let shortage = "the remaining nodes can hold only 2 of the 3 replicas of the topic log";
-    for arguments in ["leave n3 --require-replicas", "keep n1 n2 --require-replicas"] {
+    for arguments in ["leave n3", "leave n3 --require-replicas", "keep n1 n2"] {
         let (succeeded, errors) = node_command(arguments);
         assert!(!succeeded && errors.contains(shortage), "{errors}");
     }
     assert_eq!(super::status(&mut cluster.admin(1)).nodes[2].state, "active");
 
-    let (succeeded, errors) = node_command("leave n3");
+    let (succeeded, errors) = node_command("leave n3 --force");
     assert!(succeeded && errors.contains(&format!("warning: {shortage}")), "{errors}");
 }

@@ -88,7 +88,7 @@ fn a_node_that_leaves_hands_over_its_partitions_and_is_removed() {
     cluster.create_topic("orders", 4, 3);
     let load = cluster.load("orders", small());
     load.await_acknowledged(20);
-    let asked = pb::LeaveNodeRequest { node: "n4".into() };
+    let asked = pb::LeaveNodeRequest { node: "n4".into(), force: true };
     block_on(cluster.admin(1).leave_node(asked)).unwrap();
     cluster.until("it is out", |cluster| state_of(cluster, 1, 4) == "removed");
     cluster.until("it knows that it is", |cluster| state_of(cluster, 4, 4) == "removed");
@@ -107,7 +107,7 @@ fn a_node_that_leaves_hands_over_its_partitions_and_is_removed() {
 fn a_removed_node_learns_of_it_even_if_it_was_the_first_leader_or_down() {
     simulate(|| {
         let mut cluster = Cluster::start(4);
-        let asked = pb::LeaveNodeRequest { node: "n1".into() };
+        let asked = pb::LeaveNodeRequest { node: "n1".into(), force: true };
         block_on(cluster.admin(2).leave_node(asked)).unwrap();
         cluster.until("the first one knows that it is out", |cluster| {
             let known = status(&mut cluster.admin(1));

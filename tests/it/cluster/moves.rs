@@ -24,8 +24,12 @@ pub(super) fn limit_copies(cluster: &Cluster, bytes_per_second: u64) {
 }
 
 fn move_to(cluster: &Cluster, node: &str) -> pb::PartitionMove {
-    let request =
-        pb::MovePartitionRequest { topic: "hot".into(), partition: 0, to: vec![node.into()] };
+    let request = pb::MovePartitionRequest {
+        topic: "hot".into(),
+        partition: 0,
+        to: vec![node.into()],
+        force: true,
+    };
     block_on(cluster.admin(2).placement().move_partition(request)).unwrap()
 }
 

@@ -63,7 +63,7 @@ fn watch_until(cluster: &Cluster, what: &str, holds: impl Fn(&Catalogue) -> bool
 
 fn start_move(cluster: &Cluster, nodes: [&str; 3]) {
     let to = nodes.map(String::from).to_vec();
-    let request = pb::MovePartitionRequest { topic: TOPIC.into(), partition: 0, to };
+    let request = pb::MovePartitionRequest { topic: TOPIC.into(), partition: 0, to, force: true };
     block_on(cluster.admin(1).placement().move_partition(request)).unwrap();
 }
 

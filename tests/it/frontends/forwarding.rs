@@ -21,7 +21,7 @@ fn produce(topic: &str, partition: u32, correlation_id: u64) -> pb::ProduceReque
     let records = vec![pb::Record { value, ..Default::default() }];
     pb::ProduceRequest {
         topic: topic.into(),
-        partition,
+        partition: Some(partition),
         correlation_id,
         records,
         ..Default::default()

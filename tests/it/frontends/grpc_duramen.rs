@@ -131,7 +131,7 @@ async fn a_request_must_hold_records_or_batches_and_name_the_one_partition() {
     let server = Server::start().await;
     let mut client = server.duramen().await;
     let both = pb::ProduceRequest { batch: fake_batch(1, &[]), ..produce(1, &["x"]) };
-    let other_partition = pb::ProduceRequest { partition: 3, ..produce(1, &["x"]) };
+    let other_partition = pb::ProduceRequest { partition: Some(3), ..produce(1, &["x"]) };
     let bad_name = pb::ProduceRequest { topic: "../log".into(), ..produce(1, &["x"]) };
     let cases = [
         (produce(1, &[]), Code::InvalidArgument),

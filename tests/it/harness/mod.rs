@@ -62,6 +62,10 @@ pub async fn client(node: &Node) -> LogClient<Channel> {
     LogClient::connect(format!("http://{}", node.rpc_addr())).await.unwrap()
 }
 
+pub async fn client_at(address: std::net::SocketAddr) -> LogClient<Channel> {
+    LogClient::connect(format!("http://{address}")).await.unwrap()
+}
+
 pub fn one_record(value: impl Into<Vec<u8>>) -> ProduceRequest {
     let record = Record { value: Some(value.into().into()), ..Record::default() };
     ProduceRequest { topic: "log".into(), records: vec![record], ..ProduceRequest::default() }

@@ -137,7 +137,13 @@ fn a_restore_can_be_killed_at_each_step() {
     is_safe_to_kill(&|path, on_progress| {
         let manifest = block_on(duramen::backup::open(&store, None)).unwrap();
         let chosen = [duramen_model::TopicName::new("orders").unwrap()];
-        restore((&store, &runtime()), manifest, &chosen, path, on_progress)
+        restore(
+            (&store, &runtime()),
+            manifest,
+            duramen::backup::restore::RestoreScope { topics: &chosen, offset_gap: 0 },
+            path,
+            on_progress,
+        )
     });
 }
 

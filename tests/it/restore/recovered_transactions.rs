@@ -17,7 +17,7 @@ const TIMEOUT_MS: i32 = 3_600_000;
 /// Pins a partition to these nodes, and waits until they are its only replicas.
 fn pin(cluster: &Cluster, topic: &str, partition: u32, nodes: &[usize]) {
     let to = nodes.iter().map(|number| format!("n{number}")).collect();
-    let request = pb::MovePartitionRequest { topic: topic.into(), partition, to };
+    let request = pb::MovePartitionRequest { topic: topic.into(), partition, to, force: true };
     until_ok("the move begins", || {
         block_on(cluster.admin(1).placement().move_partition(request.clone()))
     });

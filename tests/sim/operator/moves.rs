@@ -90,7 +90,9 @@ pub async fn cancel_leave(cluster: &Cluster, chance: &mut Chance) {
     let name = format!("n{node}");
     story::say(format!("{name} is asked to leave, and then to stay"));
     let leave = async |mut admin: Admin| {
-        is_accepted(admin.leave_node(pb::LeaveNodeRequest { node: name.clone() }).await)
+        is_accepted(
+            admin.leave_node(pb::LeaveNodeRequest { node: name.clone(), force: true }).await,
+        )
     };
     let is_leaving = apply_conclusively(cluster, "a leave begins", leave).await;
     sleep(draw_cancel_delay(chance)).await;
@@ -125,7 +127,7 @@ pub fn draw_nodes(cluster: &Cluster, count: usize, chance: &mut Chance) -> Vec<u
 pub async fn start(cluster: &Cluster, topic: &str, partition: u32, nodes: &[usize]) {
     story::say(format!("{topic}/{partition} is moved to {nodes:?}"));
     let to = nodes.iter().map(|node| format!("n{node}")).collect();
-    let request = pb::MovePartitionRequest { topic: topic.into(), partition, to };
+    let request = pb::MovePartitionRequest { topic: topic.into(), partition, to, force: true };
     let send = async |admin: Admin| admin.placement().move_partition(request.clone()).await;
     cluster.beginnings.send_replace(nodes[0]);
     apply_conclusively(cluster, "a move begins", send).await;

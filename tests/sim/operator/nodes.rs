@@ -22,7 +22,7 @@ pub async fn decommission(cluster: &Cluster, node: usize) {
 pub async fn leave(cluster: &Cluster, node: usize) {
     story::say(format!("n{node} is asked to leave"));
     cluster.beginnings.send_replace(node);
-    let request = pb::LeaveNodeRequest { node: format!("n{node}") };
+    let request = pb::LeaveNodeRequest { node: format!("n{node}"), force: true };
     take_out(cluster, node, async |mut admin| admin.leave_node(request.clone()).await).await;
     cluster.retire(node);
 }

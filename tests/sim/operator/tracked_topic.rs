@@ -217,7 +217,7 @@ impl TrackedTopic {
         let request = pb::ProduceRequest {
             topic: self.name(),
             topic_id: self.model.borrow().id,
-            partition,
+            partition: Some(partition),
             records: vec![pb::Record { value: Some(value), ..Default::default() }],
             ..Default::default()
         };

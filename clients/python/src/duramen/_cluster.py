@@ -155,8 +155,6 @@ class Cluster:
         if not isinstance(outcome, Failure):
             for warning in outcome.get("warnings", ()):
                 log.warning("%s", printable(warning))
-            if "ignored" in outcome:
-                log.warning("%s ignored %r: upgrade the node", endpoint.url, outcome["ignored"])
         return outcome
 
     def _describe(self, node: int, failure: Failure) -> str:

@@ -13,10 +13,11 @@ const FRAME_HEAD = 5;
 const TRAILERS = 0x80;
 
 export class Refusal extends Error {
-  /** @param {number} code @param {string} message */
-  constructor(code, message) {
+  /** @param {number} code @param {string} message @param {string} details The encoded details of a gRPC status. */
+  constructor(code, message, details = "") {
     super(message);
     this.code = code;
+    this.details = details;
   }
 }
 
@@ -70,7 +71,8 @@ function unreachable() {
 function grpcRefusal(headers) {
   const code = Number(headers.get("grpc-status"));
   const message = (headers.get("grpc-message") ?? "").replace(/%(?![0-9A-F]{2})/g, "%25");
-  return code ? new Refusal(code, decodeURIComponent(message)) : undefined;
+  const details = atob(headers.get("grpc-status-details-bin") ?? "");
+  return code ? new Refusal(code, decodeURIComponent(message), details) : undefined;
 }
 
 /** @param {Response} response */

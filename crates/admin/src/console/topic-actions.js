@@ -1,7 +1,7 @@
 // The dialogs that change and delete a topic.
 
 /** @import {MetadataTopic} from "duramen" */
-import { call } from "./api.js";
+import { call, Refusal } from "./api.js";
 import { h } from "./dom.js";
 import { href } from "./route.js";
 import { ask, askToDelete, field, muted } from "./widgets.js";
@@ -38,6 +38,8 @@ export async function changeTopic({ name, partitions }) {
   const lines = [...before].map(([key, value]) => `${key}=${value}`).sort();
   const looksCompact = !before.has("cleanup") && Object.entries(UNLIMITED).every(([key, is]) => before.get(key) === is);
   const replicas = described?.replication_factor;
+  /** What the node says that the entered settings delete. The user confirms that by typing the name. */
+  let preview = { settings: "", text: "" };
   const fields = () => [
     h(
       "div.fields",
@@ -62,6 +64,8 @@ export async function changeTopic({ name, partitions }) {
         : "The current settings could not be read. Omitted settings are kept; KEY= removes one.",
     ),
     looksCompact && h("p.notice.warn", {}, LOOKS_COMPACT),
+    preview.text && h("p.notice.bad", { role: "alert" }, `Nothing is changed yet, because ${preview.text}.`),
+    preview.text && field(`Type "${name}" to continue`, "name", {}),
   ];
   ask(`Change ${name}`, "Save", fields, async (given) => {
     const after = parseSettings(given.settings);
@@ -73,12 +77,20 @@ export async function changeTopic({ name, partitions }) {
      * @type {(text: string, present: number | undefined) => number}
      */
     const changed = (text, present) => (Number(text) === present ? 0 : Number(text));
-    await call("Admin/AlterTopic", {
-      name,
-      partitions: changed(given.partitions, partitions.length),
-      replication_factor: changed(given.replicas, replicas),
-      settings: { values },
-    });
+    try {
+      await call("Admin/AlterTopic", {
+        name,
+        partitions: changed(given.partitions, partitions.length),
+        replication_factor: changed(given.replicas, replicas),
+        settings: { values },
+        force: preview.settings === given.settings && given.name?.trim() === name,
+      });
+    } catch (error) {
+      // The detailed reason is an entry's value in the encoded ErrorInfo.
+      if (!(error instanceof Refusal) || !error.details.includes("\x12\x0fDELETES_RECORDS")) throw error;
+      preview = { settings: given.settings, text: error.message };
+      return undefined;
+    }
     return `Changed the topic ${name}`;
   });
 }

@@ -59,6 +59,12 @@ async fn delete_in(
         Ok(topic) => topic,
         Err((code, _)) => return vec![Err(code); request.partitions.len()],
     };
+    // The old records of a compacted topic are current state, so Kafka spares them from programs that clear topics.
+    let catalogue = session.app.control.catalogue();
+    let settings = catalogue.topics.get(&topic).map(|known| &known.settings);
+    if settings.is_some_and(|it| it.asks_compaction() && !it.has_retention()) {
+        return vec![Err(Code::PolicyViolation); request.partitions.len()];
+    }
     // No replica has the topic id 0, so the lookups below fail if the topic is unknown.
     let id = TopicId(session.app.topics.keyed_topic(topic.as_str()).map_or(0, |known| known.id));
     let mut found = Vec::with_capacity(request.partitions.len());

@@ -131,6 +131,16 @@ async fn alter(
     let topic: TopicName = check_may_change(session, Action::AlterConfigs, name)?;
     until_current(session).await?;
     let settings = with_configs(session, name, |configs| configs.alter(edits, is_whole))??;
+    let catalogue = session.app.control.catalogue();
+    if let Some(known) = catalogue.topics.get(&topic)
+        && known.partitions.iter().any(|placement| placement.replicas.len() > 1)
+        && !known.settings.is_table()
+        && known.settings.changed(&settings, catalogue.protocol).is_table()
+    {
+        let message = "the replicas must first agree on their oldest record: set key_index with \
+                       `duramen topic alter`";
+        return Err((Code::PolicyViolation, message.into()));
+    }
     if is_trial {
         return Ok(());
     }

@@ -6,7 +6,6 @@ use duramen_frontends::kafka::admin::{
     Code, KafkaError, KafkaSession, code_and_text, control_error_code, denial_error_code,
 };
 use duramen_metadata::access::Action;
-use duramen_metadata::cluster::Command;
 use duramen_model::TopicName;
 use futures_util::future::join_all;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
@@ -117,9 +116,12 @@ async fn delete_one(
         let message = "the id is not that of the named topic: give only one of them";
         return Err((Code::InvalidRequest, message.into()));
     }
-    let deleted = session
-        .change_within(Command::DeleteTopic { name: topic }, deadline.time_remaining())
-        .await;
+    let deleted = async {
+        let time = session.app.limits.request_deadline;
+        let command = crate::topic_deletion::command(&*session.app.control, topic, time).await?;
+        session.change_within(command, deadline.time_remaining()).await
+    };
+    let deleted = deleted.await;
     deleted.map(|()| (name, id)).map_err(|error| topic_error_to_kafka(&error))
 }
 

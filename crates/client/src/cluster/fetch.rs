@@ -79,8 +79,14 @@ impl ClusterChunks {
         options: FetchOptions,
         retry_timeout: Duration,
         selection: FetchFilter,
+        needs_leader: bool,
     ) -> Result<Self, ClientError> {
         let mut opened = Self { selection, ..Self::new(cluster, target, options, retry_timeout) };
+        if needs_leader && !options.follow && opened.may_be_stale() {
+            let located = opened.locate_as(Position::End, Consistency::Linearizable).await?;
+            let address = opened.cluster.routes().leader(target).unwrap_or_default();
+            opened.required_end = Some(ReplicaEnd::new(&address, located));
+        }
         opened.locate().await?;
         if opened.options.follow {
             opened.required_end = None;
@@ -172,7 +178,7 @@ impl ClusterChunks {
         let mut located = match self.locate_newest(position).await {
             Some(located) => located,
             None => {
-                if self.may_be_stale() {
+                if self.may_be_stale() && self.required_end.is_none() {
                     let time_max = self.retry_timeout / 2;
                     self.required_end = self.cluster.highest_end(&self.target, time_max).await;
                 }
@@ -275,7 +281,7 @@ impl ClusterChunks {
         }
         retriable_error(
             "the linearizable read waits for an open transaction (`duramen transaction list` shows it), or \
-             for the leader: retry, or read without linearizable consistency",
+             for the leader: retry, or accept a stale read",
         )
     }
 

@@ -194,7 +194,19 @@ impl ClusterClient {
         retry_timeout: Duration,
         selection: FetchFilter,
     ) -> Result<ClusterChunks, ClientError> {
-        ClusterChunks::open(self.clone(), target, options, retry_timeout, selection).await
+        ClusterChunks::open(self.clone(), target, options, retry_timeout, selection, false).await
+    }
+
+    /// Like [`ClusterClient::fetch_selected`], but first has the partition's leader confirm its end. The read thus fails
+    /// rather than end early at a replica that is behind.
+    pub async fn fetch_all_selected(
+        &self,
+        target: &Target,
+        options: super::FetchOptions,
+        retry_timeout: Duration,
+        selection: FetchFilter,
+    ) -> Result<ClusterChunks, ClientError> {
+        ClusterChunks::open(self.clone(), target, options, retry_timeout, selection, true).await
     }
 
     /// Like [`ClusterClient::fetch`], but also returns transaction markers and the records of open and aborted

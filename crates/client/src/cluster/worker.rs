@@ -319,7 +319,14 @@ impl LeasedMessage {
         let attempt = self.attempt;
         let verdict = Some(verdict);
         let request = pb::SettleRequest {
-            messages: vec![pb::SettledMessage { id, attempt, verdict, produce, error }],
+            messages: vec![pb::SettledMessage {
+                id,
+                attempt,
+                verdict,
+                produce,
+                error,
+                force: false,
+            }],
         };
         let wait = (self.lease / 4).max(SETTLE_WAIT_MIN);
         let settle = |client: Client| {

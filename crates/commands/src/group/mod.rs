@@ -155,13 +155,14 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
         GroupCommand::List(GroupListArgs { common }) => {
             let GroupList { groups, missing } =
                 block_on(common.request_cluster(async |cluster| cluster.groups().await))?;
-            for address in missing {
-                eprintln!(
-                    "note: {address} is not responding, or is waiting for a coordinator: groups \
-                     may be missing"
-                );
+            common.output_format.print(&ListGroupsResponse { groups }, as_table)?;
+            if missing.is_empty() {
+                return Ok(());
             }
-            common.output_format.print(&ListGroupsResponse { groups }, as_table)
+            let nodes = missing.join(", ");
+            Err(Failure::new(FailureClass::Temporary, "groups may be missing from this list")
+                .cause(format!("{nodes} is not responding, or is waiting for a coordinator"))
+                .advice("repeat the command; `duramen cluster health` lists the problems"))
         }
         GroupCommand::Describe(GroupDescribeArgs { name, common }) => {
             let request = common.request_cluster(async |cluster| {

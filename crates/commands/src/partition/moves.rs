@@ -25,6 +25,9 @@ pub(super) struct PartitionMoveArgs {
     /// All nodes that should have a replica, the preferred leader first, such as n1,n2,n4.
     #[arg(long, value_name = "NODES", value_delimiter = ',', required = true)]
     to: Vec<String>,
+    /// Move even if the partition would have fewer replicas or zones.
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     partition: SinglePartitionArgs,
 }
@@ -41,26 +44,13 @@ impl SinglePartitionArgs {
 }
 
 pub(super) fn start(
-    PartitionMoveArgs { to, partition: args }: PartitionMoveArgs,
+    PartitionMoveArgs { to, force, partition: args }: PartitionMoveArgs,
 ) -> Result<(), Failure> {
     let PartitionRequest { topic, partition } = args.request();
-    let request = MovePartitionRequest { topic, partition, to };
+    let request = MovePartitionRequest { topic, partition, to, force };
     let moved = args
         .common
         .request_blocking(async |admin| admin.placement().move_partition(request).await)?;
-    if moved.target.len() < moved.nodes.len() {
-        eprintln!(
-            "warning: the partition goes from {} replicas to {}; --to names all of its nodes, not only the new ones",
-            moved.nodes.len(),
-            moved.target.len()
-        );
-    }
-    if moved.target_zones < moved.zones {
-        eprintln!(
-            "warning: the partition goes from {} zones to {}, so it may not survive the loss of a zone",
-            moved.zones, moved.target_zones
-        );
-    }
     args.print(moved)
 }
 

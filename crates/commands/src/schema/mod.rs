@@ -96,9 +96,12 @@ enum SchemaCommand {
         /// The CA that signed the source registry's certificate [default: the system's CAs].
         #[arg(long, value_name = "FILE", value_parser = path())]
         from_ca: Option<PathBuf>,
-        /// Do not reactivate versions that are soft-deleted here and still active in the source.
+        /// Do not reactivate versions that are soft-deleted here and still active in the source. This is the default.
         #[arg(long)]
         keep_deleted: bool,
+        /// Reactivate such versions.
+        #[arg(long, conflicts_with = "keep_deleted")]
+        revive_deleted: bool,
         #[command(flatten)]
         common: SchemaCommonArgs,
     },
@@ -182,10 +185,10 @@ pub fn run(args: SchemaArgs) -> Result<(), Failure> {
                 .print(&json!({"compatibilityLevel": level}), |_| format!("{}\n", cell(&level)))
         }
         SchemaCommand::Delete(args) => delete(&args),
-        SchemaCommand::Import { from, from_ca, keep_deleted, common } => {
+        SchemaCommand::Import { from, from_ca, keep_deleted: _, revive_deleted, common } => {
             let source = RegistryClient::at(&from, from_ca.as_deref())?
                 .with_retry_limits(RetryLimits::IMPORT);
-            let imported = import::run(&source, &common.registry()?, keep_deleted)?;
+            let imported = import::run(&source, &common.registry()?, !revive_deleted)?;
             common.output_format.print(&imported, |it| {
                 format!("imported {} subjects with {} versions\n", it.subjects, it.versions)
             })

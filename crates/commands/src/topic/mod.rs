@@ -17,6 +17,7 @@ use duramen_client::wire::pb::duramen::v1::{
     TopicCompaction, TopicDescription, TopicSettings, TransferLeaderRequest,
 };
 use duramen_metadata::cluster;
+use duramen_model::DetailedReason;
 use std::fmt::Write;
 use std::time::Duration;
 
@@ -100,6 +101,9 @@ struct TopicAlterArgs {
     /// Set one of the topic settings that are listed below; KEY= removes the value, so each node's own value applies.
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = setting)]
     settings: Vec<(String, String)>,
+    /// Do not check whether the new settings delete records, and do not ask.
+    #[arg(short, long)]
+    yes: bool,
     #[command(flatten)]
     common: ClusterCommonArgs,
 }
@@ -125,6 +129,17 @@ struct TopicTransferArgs {
     to: String,
     #[command(flatten)]
     common: ClusterCommonArgs,
+}
+
+/// Shows what a change would delete, and asks at a terminal. A script must pass `--yes`.
+fn confirm_deletion(preview: Failure, name: &str) -> Result<(), Failure> {
+    let losses = preview.refusal.map_or(preview.error, |refusal| refusal.message);
+    if UserConfirmation::without_asking(false).is_some() {
+        return Err(Failure::new(FailureClass::BadInput, format!("{name} was not changed"))
+            .cause(losses)
+            .advice("check the values and their units; to delete these records, add --yes"));
+    }
+    UserConfirmation::ask(&losses, name).map(drop)
 }
 
 fn settings_help() -> String {
@@ -183,6 +198,7 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
             partitions,
             replication_factor,
             settings,
+            yes,
             common,
         }) => {
             let ends_compact = would_end_compact(&common, &name, &settings);
@@ -192,9 +208,18 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
                 partitions: partitions.unwrap_or(0),
                 replication_factor: replication_factor.unwrap_or(0),
                 settings: Some(TopicSettings { values: settings.into_iter().collect() }),
+                force: yes,
             };
-            let altered =
-                common.request_blocking_with_names(async |admin| admin.alter_topic(request).await);
+            let alter = |request: AlterTopicRequest| {
+                common.request_blocking_with_names(async |admin| admin.alter_topic(request).await)
+            };
+            let altered = match alter(request.clone()) {
+                Err(preview) if preview.has_reason(DetailedReason::DeletesRecords) => {
+                    confirm_deletion(preview, &name)?;
+                    alter(AlterTopicRequest { force: true, ..request })
+                }
+                altered => altered,
+            };
             let may_remove_records = match &altered {
                 Ok((topic, _)) => !settings_of(topic).only_reports_compact(),
                 Err(failure) => failure.is_committed_change(),

@@ -93,7 +93,8 @@ impl MultiPartitionBenchProducer {
                 let partition = self.next % self.leaders.len();
                 self.next = partition + self.step;
                 let node = self.leaders[partition];
-                let request = pb::ProduceRequest { partition: partition as u32, ..request.clone() };
+                let request =
+                    pb::ProduceRequest { partition: Some(partition as u32), ..request.clone() };
                 sent.push_back((node, clock.monotonic()));
                 if unary {
                     self.streams[node].client.produce_once(request).await?;

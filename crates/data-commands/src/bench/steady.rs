@@ -158,7 +158,12 @@ async fn send(
         for (index, records) in round {
             let topic = route.topic.clone();
             let partition = index as u32;
-            let request = pb::ProduceRequest { topic, partition, records, ..Default::default() };
+            let request = pb::ProduceRequest {
+                topic,
+                partition: Some(partition),
+                records,
+                ..Default::default()
+            };
             // A send error can be ignored, because the task that reads the acknowledgements reports a closed stream.
             let _ = senders[index].send(request).await;
         }

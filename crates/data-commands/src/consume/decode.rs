@@ -25,6 +25,8 @@ pub struct RegistryRecordDecoder {
     /// The cached error from an unavailable registry. Lookups of other schema ids fail with it immediately, instead of
     /// each waiting for the registry.
     outage: Option<Error>,
+    /// Whether a record has stayed encoded because of an outage.
+    has_missed_schema: bool,
     reported_failures: BTreeSet<(&'static str, Option<u32>)>,
 }
 
@@ -33,7 +35,15 @@ impl RegistryRecordDecoder {
         let decoder = SchemaRecordDecoder::default();
         let clock = SystemClock::new();
         let reported_failures = BTreeSet::new();
-        Self { registry, decoder, clock, failed_at: None, outage: None, reported_failures }
+        Self {
+            registry,
+            decoder,
+            clock,
+            failed_at: None,
+            outage: None,
+            has_missed_schema: false,
+            reported_failures,
+        }
     }
 
     /// Decodes a record's key and value in place. If the result is a JSON string, its surrounding quotes are removed. A
@@ -75,6 +85,19 @@ impl RegistryRecordDecoder {
         })
     }
 
+    /// Fails if the registry could not be asked for a schema, so that records stayed encoded by chance.
+    pub fn check_all_decoded(&self) -> Result<(), Failure> {
+        if !self.has_missed_schema {
+            return Ok(());
+        }
+        Err(Failure::new(
+            FailureClass::Temporary,
+            "some records were printed without being decoded",
+        )
+        .cause("the schema registry did not respond")
+        .advice("repeat the command once `duramen cluster health` succeeds"))
+    }
+
     /// Puts the JSON quotes back around a decoded string value if `produce --encode` would otherwise misread the
     /// printed line.
     pub fn quote_value(&self, record: &mut Record, decodings: &DecodedKeyAndValue) {
@@ -89,7 +112,7 @@ impl RegistryRecordDecoder {
     }
 
     fn decode(&mut self, bytes: &Payload) -> Option<DecodedPayload> {
-        let Self { registry, decoder, clock, failed_at, outage, .. } = self;
+        let Self { registry, decoder, clock, failed_at, outage, has_missed_schema, .. } = self;
         decoder.decode(bytes, |id| {
             outage.clone().map_or(Ok(()), Err)?;
             let fetched = registry.get::<Definition>(&format!("/schemas/ids/{id}"));
@@ -101,6 +124,7 @@ impl RegistryRecordDecoder {
                     *failed_at = Some(clock.monotonic());
                     *outage = matches!(class, FailureClass::Temporary | FailureClass::Unavailable)
                         .then(|| error.clone());
+                    *has_missed_schema |= outage.is_some();
                     error
                 },
             )

@@ -101,10 +101,13 @@ pub struct ConsumeArgs {
     /// The partition to read [default: all, ordered within each partition; 0 if --offset is a number].
     #[arg(long, value_name = "N|all", value_parser = partition)]
     partition: Option<PartitionSelector>,
-    /// Read consistency. committed: read the records that the contacted node knows to be committed; a follower can lag
-    /// briefly. linearizable: read at least all records that were acknowledged before the read began.
-    #[arg(long, value_name = "LEVEL", default_value = "committed")]
-    consistency: ConsistencyArg,
+    /// Read consistency. committed: the same as --stale. linearizable: also wait for open transactions. By default, the
+    /// command reads all records that were acknowledged before it began, up to the first open transaction.
+    #[arg(long, value_name = "LEVEL")]
+    consistency: Option<ConsistencyArg>,
+    /// If a partition has no leader, read the replica with the most records, which may lack acknowledged ones.
+    #[arg(long, conflicts_with = "consistency")]
+    stale: bool,
     #[command(flatten)]
     cluster: ClusterAddress,
 }

@@ -71,7 +71,9 @@ impl<W: Write> RecordPrinter<W> {
     pub fn run(mut self, mut pieces: mpsc::Receiver<FetchedRecordsToPrint>) -> Result<(), Failure> {
         let outcome = self.run_through(&mut pieces);
         self.progress.end();
-        outcome
+        outcome.and_then(|()| {
+            self.decoder.as_ref().map_or(Ok(()), RegistryRecordDecoder::check_all_decoded)
+        })
     }
 
     fn run_through(

@@ -41,6 +41,8 @@ pub struct ConsumeCommandState<'a> {
     until: Option<Timestamp>,
     follow: bool,
     consistency: Consistency,
+    /// Whether a read fails unless the partition's leader confirms where it ends.
+    needs_leader: bool,
     selection: FetchFilter,
     /// For each partition, the next offset after the records handed to the printer.
     delivered_offsets: RefCell<BTreeMap<u32, Offset>>,
@@ -99,7 +101,8 @@ impl<'a> ConsumeCommandState<'a> {
             position,
             until,
             follow: args.follow,
-            consistency: args.consistency.into(),
+            consistency: args.consistency.map_or(Consistency::Committed, Into::into),
+            needs_leader: !args.stale && args.consistency.is_none(),
             selection: args.filter.selection(args.decode),
             delivered_offsets: RefCell::default(),
             has_noted_store_outage: Cell::default(),
@@ -119,7 +122,8 @@ impl<'a> ConsumeCommandState<'a> {
             position,
             until: None,
             follow: args.follow,
-            consistency: args.consistency.into(),
+            consistency: args.consistency.map_or(Consistency::Committed, Into::into),
+            needs_leader: !args.stale && args.consistency.is_none(),
             selection: args.filter.selection(args.decode),
             delivered_offsets: RefCell::default(),
             has_noted_store_outage: Cell::default(),
@@ -214,7 +218,12 @@ impl<'a> ConsumeCommandState<'a> {
         let mut chunks = loop {
             let target = self.target(partition);
             let selection = self.selection.clone();
-            match cluster.fetch_selected(&target, options, RETRY_TIMEOUT, selection).await {
+            let fetched = if self.needs_leader {
+                cluster.fetch_all_selected(&target, options, RETRY_TIMEOUT, selection).await
+            } else {
+                cluster.fetch_selected(&target, options, RETRY_TIMEOUT, selection).await
+            };
+            match fetched {
                 Err(error) if self.should_retry(&error) => {}
                 fetched => break fetched.map_err(failed)?,
             }

@@ -14,12 +14,12 @@ mod tests;
 
 pub use encoding_rs::Encoding;
 pub use jsonl::values_at;
+pub(crate) use text::{InputLine, InputLineSplitter};
 
 use duramen_model::{Header, Timestamp};
-use text::{InputLine, InputLineSplitter};
 
 /// The maximum size of an input line or a CSV row, in bytes. It is larger than the largest record that can be stored.
-const ROW_BYTES_MAX: usize = 16 << 20;
+pub(crate) const ROW_BYTES_MAX: usize = 16 << 20;
 /// The maximum size of a line with an exported record. It is larger than the limit for rows, because JSON escaping can
 /// turn one byte into six.
 const EXPORTED_BYTES_MAX: usize = 64 << 20;

@@ -57,8 +57,8 @@ pub struct FileArgs {
     /// csv: treat missing cells at the end of a row as empty.
     #[arg(long)]
     pad_rows: bool,
-    /// csv, jsonl, records: the encoding of a file without a byte-order mark, such as windows-1252
-    /// [default: utf-8].
+    /// csv, jsonl, records, and lines with keys: the encoding of a file without a byte-order mark, such as
+    /// windows-1252 [default: utf-8].
     #[arg(long, value_name = "NAME", value_parser = encoding)]
     encoding: Option<&'static Encoding>,
     /// csv, jsonl, records: skip the records before this line, to resume after an error.
@@ -109,7 +109,12 @@ impl FileArgs {
     }
 
     /// Rejects flags that would have no effect on this format.
-    pub fn check(&self, has_record_key: bool, has_key_separator: bool) -> Result<(), Failure> {
+    pub fn check(
+        &self,
+        has_record_key: bool,
+        has_key_separator: bool,
+        has_keys_in_lines: bool,
+    ) -> Result<(), Failure> {
         use InputFormatArg::{Csv, Jsonl, Lines, Records};
         let flags: [(&str, bool, &[InputFormatArg]); 11] = [
             ("--key-field", self.key_field.is_some(), &[Csv, Jsonl]),
@@ -119,7 +124,7 @@ impl FileArgs {
             ("--escapes", self.escapes.is_some(), &[Csv]),
             ("--header-line", self.header_line.is_some(), &[Csv]),
             ("--pad-rows", self.pad_rows, &[Csv]),
-            ("--encoding", self.encoding.is_some(), &[Csv, Jsonl, Records]),
+            ("--encoding", self.encoding.is_some() && !has_keys_in_lines, &[Csv, Jsonl, Records]),
             ("--from-line", self.from_line.is_some(), &[Csv, Jsonl, Records]),
             ("--record-key", has_record_key, &[Lines, Csv, Jsonl]),
             ("--key-separator", has_key_separator, &[Lines]),

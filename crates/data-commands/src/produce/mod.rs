@@ -49,8 +49,9 @@ use tracker::ProduceAckTracker;
     group = ArgGroup::new("keyed").multiple(true).args(["record_key", "key_separator", "key_field", "input", "tombstones"]),
     after_help = "\
 Without --input, each line is a record: all bytes before the newline. The last line needs no
-newline. Lines are appended in order. If one cannot be stored, or the connection is lost, the error
-says how many records are acknowledged, and from which line to continue."
+newline. Lines that hold keys are read as text, with any line ends, and empty ones are skipped.
+Lines are appended in order. If one cannot be stored, or the connection is lost, the error says how
+many records are acknowledged, and from which line to continue."
 )]
 pub struct ProduceArgs {
     /// The topic.
@@ -72,7 +73,7 @@ pub struct ProduceArgs {
     #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     key_separator: Option<String>,
     /// Treat each line or VALUE as a key, and append a tombstone (a record without a value) for it. In a compacted
-    /// topic this deletes the key, provided that the tombstone goes to the key's partition; see --partition.
+    /// topic this deletes the key.
     #[arg(long, conflicts_with = "input")]
     tombstones: bool,
     /// Maximum number of records in a batch. If the input pauses, a smaller batch is sent.
@@ -91,8 +92,8 @@ pub struct ProduceArgs {
     #[arg(long)]
     json: bool,
     /// Target partition: a number; `key`, to partition by key as Kafka's Java client does; or `any`, for round-robin.
-    /// Records without a key are also distributed round-robin. Order is preserved within a partition [default: 0; `key`
-    /// with --key-field; each record's own partition with --input records].
+    /// Records without a key are also distributed round-robin. Order is preserved within a partition [default: `key`
+    /// if the records have keys, else 0; each record's own partition with --input records].
     #[arg(long, value_name = "N|key|any", value_parser = partition, requires_if("key", "keyed"))]
     partition: Option<PartitionArg>,
     /// Time limit for retrying a batch, including across leader changes. Time spent throttled by a quota does not
@@ -135,21 +136,26 @@ impl ProduceArgs {
     /// Returns the partitioning that `--partition` requests, or that the input implies.
     fn partition_choice(&self) -> Option<PartitionArg> {
         let is_export = self.format.format() == Some(InputFormat::Records);
-        let by_field = self.format.has_key_field().then_some(PartitionArg::Key);
-        self.partition.or(by_field).or(is_export.then_some(PartitionArg::FromRecord))
+        let by_key = self.has_keys().then_some(PartitionArg::Key);
+        self.partition.or(is_export.then_some(PartitionArg::FromRecord)).or(by_key)
+    }
+
+    fn has_keys_in_lines(&self) -> bool {
+        self.key_separator.is_some() || self.tombstones
+    }
+
+    fn has_keys(&self) -> bool {
+        self.record_key.is_some()
+            || self.has_keys_in_lines()
+            || self.format.has_key_field()
+            || self.format.format() == Some(InputFormat::Records)
     }
 
     /// Rejects flags that do not go together.
     fn check(&self) -> Result<(), Failure> {
-        let has_key = self.record_key.is_some();
         let has_separator = self.key_separator.is_some();
-        self.format.check(has_key, has_separator)?;
-        let has_keys = has_key
-            || has_separator
-            || self.tombstones
-            || self.format.has_key_field()
-            || self.format.format() == Some(InputFormat::Records);
-        if self.partition == Some(PartitionArg::Key) && !has_keys {
+        self.format.check(self.record_key.is_some(), has_separator, self.has_keys_in_lines())?;
+        if self.partition == Some(PartitionArg::Key) && !self.has_keys() {
             return Err(Failure::new(FailureClass::BadInput, "--partition key needs keys")
                 .advice("give --key-field for csv and jsonl, or --key-separator for lines"));
         }
@@ -254,6 +260,7 @@ async fn send(
         key_separator: args.key_separator.clone().map(String::into_bytes),
         key: args.record_key.clone().map(OsStringExt::into_vec),
         are_tombstones: args.tombstones,
+        encoding: args.format.options().encoding,
         headers: args.headers.clone(),
         spread: resolve_spread(&cluster, args).await?,
         compression: args.compression,
@@ -291,7 +298,13 @@ async fn resolve_spread(
     if let Some(PartitionArg::Number(_)) = args.partition {
         return Ok(None);
     }
-    let known = cluster.partitions(topic).await.and_then(NonZeroU32::new);
+    let known = match args.partition_choice() {
+        Some(PartitionArg::Key | PartitionArg::FromRecord) => {
+            cluster.partitions_within(topic, args.deadline).await?
+        }
+        _ => cluster.partitions(topic).await,
+    };
+    let known = known.and_then(NonZeroU32::new);
     let spread = |partitions, by| {
         let first_partition = (chance_of_machine().next_u64() >> 32) as u32;
         Some(PartitioningOptions { partitions, strategy: by, first_partition })
@@ -303,12 +316,9 @@ async fn resolve_spread(
         (Some(PartitionArg::FromRecord), Some(partitions)) => {
             Ok(spread(partitions, PartitionStrategy::Record))
         }
+        // The client may not see the topic. The error for a batch to its first partition says why.
         (Some(PartitionArg::Key | PartitionArg::FromRecord), None) => {
-            let error = format!("no node knows how many partitions {topic} has");
-            Err(Failure::new(FailureClass::Temporary, error).advice(format!(
-                "`duramen topic list` shows whether the topic exists, `duramen topic create \
-                 {topic}` creates it"
-            )))
+            Ok(spread(NonZeroU32::MIN, PartitionStrategy::RoundRobin))
         }
         // If no node knows the topic, continue anyway: the error for the first batch explains the problem best.
         (Some(_), known) => {
@@ -318,8 +328,7 @@ async fn resolve_spread(
             if let Some(count) = known.filter(|count| count.get() > 1) {
                 eprintln!(
                     "note: {topic} has {count} partitions, but all records go to partition 0; \
-                     --partition any uses all of them, --partition key chooses by the records' \
-                     keys"
+                     --partition any uses all of them"
                 );
             }
             Ok(None)

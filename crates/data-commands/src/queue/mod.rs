@@ -127,10 +127,13 @@ struct NackArgs {
     /// Delay before the messages are redelivered.
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "0s")]
     delay: Duration,
-    /// The delivery attempt to return, as printed by `duramen queue dequeue`. This prevents returning a message that
-    /// has since been redelivered to another worker.
+    /// The delivery attempt to return, as printed by `duramen queue dequeue`. A message that has since been
+    /// redelivered to another worker is not returned [default: 1].
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     attempt: Option<u32>,
+    /// End the current lease, whichever worker holds it.
+    #[arg(long, conflicts_with = "attempt")]
+    force: bool,
     /// The reason for the failure. A message in the dead-letter queue shows its last error.
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     error: Option<String>,
@@ -148,13 +151,13 @@ pub fn run(args: QueueArgs) -> Result<(), Failure> {
         QueueSubcommand::Ack(AckArgs { ids, common }) => {
             settle(&common, ids, &build_settlement(String::new(), 0, Verdict::Done(true)))
         }
-        QueueSubcommand::Nack(NackArgs { ids, delay, attempt, error, common }) => {
+        QueueSubcommand::Nack(NackArgs { ids, delay, attempt, force, error, common }) => {
             let verdict = Verdict::ReturnAfterMs(millis(delay));
             let returned = build_settlement(String::new(), attempt.unwrap_or_default(), verdict);
             settle(
                 &common,
                 ids,
-                &pb::SettledMessage { error: error.unwrap_or_default(), ..returned },
+                &pb::SettledMessage { error: error.unwrap_or_default(), force, ..returned },
             )
         }
         QueueSubcommand::Peek(peek) => inspect::peek(peek),
@@ -262,8 +265,14 @@ fn settle(
     let pb::SettleResponse { settled, .. } =
         send_idempotent(common, async |queue| queue.settle(request.clone()).await)?;
     let without_effect = ids.iter().zip(&settled).filter(|(_, settled)| !**settled);
+    let is_nack = template.verdict != Some(Verdict::Done(true));
+    let hint = if is_nack && template.attempt == 0 && !template.force {
+        ". If it was redelivered, pass --attempt NUMBER, or --force"
+    } else {
+        ""
+    };
     for (id, _) in without_effect {
-        eprintln!("note: no effect on {id}: it is done, or its lease has expired");
+        eprintln!("note: no effect on {id}: it is done, or its lease has expired{hint}");
     }
     let count = settled.iter().filter(|settled| **settled).count() as u64;
     print_message_count(common, count, "settled")

@@ -4,7 +4,7 @@
 //! stream reads requests, passes them to the partition, and waits for the oldest response. Its queue is bounded: when
 //! it is full, reading stops, and HTTP/2 flow control holds the client back.
 
-use super::pauses::{PartitionsInProduceBackoff, TooManyPartitionsInBackoff};
+use super::pauses::{Lane, PartitionsInProduceBackoff, TooManyPartitionsInBackoff};
 use crate::calls::{CallMethodAndTraceContext, RequestMetricsRecorder};
 use crate::net::drain::{GracefulShutdownPoller, GracefulShutdownSignal};
 use crate::peers::connection_pool::is_forwarded;
@@ -37,10 +37,8 @@ pub trait ProduceStreamProtocol: Send + Unpin + 'static {
     /// Extracts the data that must be kept to build the request's response.
     fn tag(&self, request: &Self::Request) -> Self::Tag;
 
-    /// Returns a request's *lane*, a key that identifies its partition. Requests in the same lane must stay in order,
-    /// so a retriable rejection of one request also rejects the following ones for a while. The key may be a hash. If
-    /// two partitions share a lane, the only effect is an occasional needless rejection.
-    fn lane(&self, request: &Self::Request) -> u64;
+    /// Returns the lane in which a request must stay in order.
+    fn lane(&self, request: &Self::Request) -> Lane;
 
     /// Returns a future to wait for in the rare case that a request cannot be proposed immediately. No later requests
     /// are read until it completes.
@@ -79,7 +77,7 @@ pub struct ProduceResponseStream<D: ProduceStreamProtocol> {
     requests: Streaming<D::Request>,
     input: RequestStreamState,
     preparing: Option<(D::Request, PrepareFuture)>,
-    outstanding: VecDeque<(D::Tag, u64, Begun, OutstandingProduceAck)>,
+    outstanding: VecDeque<(D::Tag, Lane, Begun, OutstandingProduceAck)>,
     outstanding_max: usize,
     pauses: PartitionsInProduceBackoff,
     drain: GracefulShutdownPoller,
@@ -187,7 +185,7 @@ impl<D: ProduceStreamProtocol> ProduceResponseStream<D> {
     /// Pauses a partition's lane if its newest outstanding request has already been rejected, for example by a plugin.
     /// Responses are processed oldest first, so without this check the rejection could go unnoticed until the next
     /// request had overtaken the rejected one.
-    fn pause_if_newest_rejected(&mut self, lane: u64, cx: &mut Context<'_>) {
+    fn pause_if_newest_rejected(&mut self, lane: Lane, cx: &mut Context<'_>) {
         if let Some((.., waiting)) = self.outstanding.iter_mut().rfind(|(_, of, ..)| *of == lane)
             && let OutstandingProduceAck::Ack(ack) = waiting
             && let Poll::Ready(outcome) = Pin::new(ack).poll(cx)
@@ -203,11 +201,11 @@ impl<D: ProduceStreamProtocol> ProduceResponseStream<D> {
     }
 
     /// Proposes a request to its partition. To preserve ordering, rejects the request instead if it would overtake an
-    /// earlier one that failed with a retriable error.
+    /// earlier one that failed.
     fn propose(
         &mut self,
         request: Result<D::Request, Refusal>,
-        lane: u64,
+        lane: Lane,
         begun: &Begun,
     ) -> Result<PendingAck, Refusal> {
         if !self.pauses.is_empty()

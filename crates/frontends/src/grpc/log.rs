@@ -3,6 +3,7 @@
 use super::acks::{PrepareFuture, ProduceResponseStream, ProduceStreamProtocol};
 use super::fetch::{FetchLimits, FetchPermissionsAndLimits, GrpcFetchState};
 use super::message_limit::ClientMessageSizeLimit;
+use super::pauses::Lane;
 use super::{
     ConnectedClient, GrpcClusterDeps, GrpcResponseStream, GrpcResult, deadline, unbuffered,
 };
@@ -24,7 +25,7 @@ use duramen_api::topics::ClusterTopology;
 use duramen_client::wire::convert::{AUDIT_KEY, record_from_duramen};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::{Action, Denied};
-use duramen_model::{Clock, DetailedReason};
+use duramen_model::{Clock, DetailedReason, partition_of_key};
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Status, Streaming};
@@ -112,6 +113,7 @@ impl pb::log_server::Log for DuramenLogService {
             is_forwarded,
             is_audited,
             permissions,
+            route: self.proposer.route.for_new_stream(),
             ..self.proposer.clone()
         };
         let acks = ProduceResponseStream::new(
@@ -351,7 +353,7 @@ impl GrpcProduceHandler {
     ) -> Option<PrepareFuture> {
         let topics = &self.route.topics;
         let topic = &request.topic;
-        let partition = request.partition;
+        let partition = request.partition();
         if !topics.may_be_stale_for(topic, partition)
             || !permissions.auth().may(Action::Produce, topic)
         {
@@ -362,6 +364,24 @@ impl GrpcProduceHandler {
         Some(Box::pin(async move { Ok(catch_up_if_unknown(&topics, &topic, partition).await?) }))
     }
 
+    fn check_keys_belong_to_first_partition(
+        &self,
+        request: &pb::ProduceRequest,
+    ) -> Result<(), Refusal> {
+        let mut keys = request.records.iter().filter_map(|record| record.key.as_deref()).peekable();
+        if keys.peek().is_none() {
+            return Ok(());
+        }
+        let count = self.route.partition_count(&request.topic);
+        match keys.map(|key| partition_of_key(key, count)).find(|partition| *partition != 0) {
+            None => Ok(()),
+            Some(partition) => Err(Refusal::invalid(format!(
+                "the request names no partition, and one of its keys belongs to partition \
+                 {partition} of {count}: set `partition`, with stubs from the current log.proto"
+            ))),
+        }
+    }
+
     fn try_propose(
         &self,
         request: pb::ProduceRequest,
@@ -370,8 +390,12 @@ impl GrpcProduceHandler {
         permissions: &mut CachedPermissions,
     ) -> Result<PendingAck, Refusal> {
         let auth = permissions.check_for(&request.on_behalf_of, Action::Produce, &request.topic)?;
+        // A node of 0.5.0 leaves out partition 0 when it forwards a request.
+        if request.partition.is_none() && !is_forwarded {
+            self.check_keys_belong_to_first_partition(&request)?;
+        }
+        let partition = request.partition();
         let topic = request.topic;
-        let partition = request.partition;
         let topic_id = (request.topic_id != 0).then_some(request.topic_id);
         if let Some(id) = topic_id {
             partition_by_id(&self.route.topics, &topic, id, partition)?;
@@ -416,12 +440,19 @@ impl ProduceStreamProtocol for GrpcProduceHandler {
         request.correlation_id
     }
 
-    fn lane(&self, request: &pb::ProduceRequest) -> u64 {
+    fn lane(&self, request: &pb::ProduceRequest) -> Lane {
         // A simple, non-cryptographic hash (FNV-1a) suffices, because topic names are short and a client gains nothing
         // from causing a collision.
         let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
         let hash = request.topic.bytes().fold(0xcbf2_9ce4_8422_2325, mix);
-        request.partition.to_be_bytes().into_iter().fold(hash, mix)
+        let key = request.partition().to_be_bytes().into_iter().fold(hash, mix);
+        match (self.is_forwarded, request.client_stream) {
+            (false, _) => Lane::Client(key),
+            (true, 0) => Lane::ForwardedCalls(key),
+            (true, stream) => {
+                Lane::ForwardedStream(stream.to_be_bytes().into_iter().fold(key, mix))
+            }
+        }
     }
 
     fn prepare(&self, request: &pb::ProduceRequest) -> Option<PrepareFuture> {

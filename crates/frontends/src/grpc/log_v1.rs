@@ -4,6 +4,7 @@
 use super::acks::{ProduceResponseStream, ProduceStreamProtocol};
 use super::cursor::PartitionReadCursor;
 use super::message_limit::ClientMessageSizeLimit;
+use super::pauses::Lane;
 use super::{ConnectedClient, GrpcResponseStream, GrpcResult, deadline, reply};
 use crate::calls::RequestMetricsRecorder;
 use crate::cluster::{CATALOGUE_BEHIND, wait_briefly};
@@ -218,8 +219,8 @@ impl ProduceStreamProtocol for LogV1ProduceStream {
 
     fn tag(&self, _: &pb::ProduceRequest) {}
 
-    fn lane(&self, _: &pb::ProduceRequest) -> u64 {
-        0
+    fn lane(&self, _: &pb::ProduceRequest) -> Lane {
+        Lane::Client(0)
     }
 
     fn propose(&mut self, request: pb::ProduceRequest) -> Result<PendingAck, Refusal> {

@@ -1,23 +1,40 @@
-//! Keeps a stream's requests in order after a retriable rejection. Requests that the client sent before it learned of
-//! the rejection must not overtake the rejected one, so they are rejected with the same error.
+//! Keeps a stream's requests in order after a rejection. Requests that the client sent before it learned of the rejection
+//! must not overtake the rejected one, so they are rejected too.
 
 use crate::refusal::Refusal;
 use std::collections::HashMap;
+use std::time::Duration;
 use tokio::time::Instant;
 
 /// The maximum number of partitions that may be paused on one produce stream. Partitions of nonexistent topics count
 /// too.
 const PAUSES_MAX: usize = 1024;
 
-/// The partitions that are paused on one produce stream after a retriable rejection. The key, called a lane, identifies
-/// the partition.
+/// How long a leader keeps rejecting a client's forwarded requests after a permanent error. The forwarding node takes
+/// over as soon as it gets the error.
+const FORWARDED_STOP: Duration = Duration::from_secs(30);
+
+/// The requests of a stream that must stay in order: those for one partition, which the number identifies. The number
+/// may be a hash, because a collision only causes a needless rejection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Lane {
+    /// Requests on a client's own stream.
+    Client(u64),
+    /// Requests that another node forwards from one client's stream.
+    ForwardedStream(u64),
+    /// Requests that another node forwards from unrelated clients. One's permanent error must not affect the others.
+    ForwardedCalls(u64),
+}
+
+/// The lanes that are paused on one produce stream after a rejection.
 #[derive(Debug, Default)]
-pub struct PartitionsInProduceBackoff(HashMap<u64, PartitionProduceBackoff>);
+pub struct PartitionsInProduceBackoff(HashMap<Lane, PartitionProduceBackoff>);
 
 #[derive(Debug)]
 struct PartitionProduceBackoff {
     refusal: Refusal,
-    /// The time at which the client may retry. `None` until the rejection has been sent to it.
+    /// The time at which the client may retry. `None` until the rejection has been sent to it, and for good after a
+    /// permanent error on a client's own stream.
     until: Option<Instant>,
 }
 
@@ -45,7 +62,7 @@ impl PartitionsInProduceBackoff {
     }
 
     /// If the partition identified by `lane` is paused, returns the error with which to reject its requests.
-    pub fn rejection_for(&mut self, lane: u64, now: Instant) -> Option<Refusal> {
+    pub fn rejection_for(&mut self, lane: Lane, now: Instant) -> Option<Refusal> {
         let pause = self.0.get(&lane)?;
         if !pause.is_expired(now) {
             return Some(pause.refusal.clone());
@@ -61,14 +78,21 @@ impl PartitionsInProduceBackoff {
     /// Returns [`TooManyPartitionsInBackoff`] if the limit on paused lanes has been reached.
     pub fn begin(
         &mut self,
-        lane: u64,
+        lane: Lane,
         refusal: &Refusal,
         now: Instant,
     ) -> Result<(), TooManyPartitionsInBackoff> {
-        if refusal.retry_after().is_none() || self.0.contains_key(&lane) {
-            return Ok(());
-        }
-        self.insert(lane, PartitionProduceBackoff { refusal: refusal.clone(), until: None }, now)
+        let refusal = match (refusal.retry_after(), lane) {
+            _ if self.0.contains_key(&lane) => return Ok(()),
+            (Some(_), _) => refusal.clone(),
+            (None, Lane::ForwardedCalls(_)) => return Ok(()),
+            (None, _) => Refusal::failed_precondition(format!(
+                "this request was not stored, because an earlier one for the partition failed: open \
+                 a new stream to continue. The earlier error was: {}",
+                refusal.message()
+            )),
+        };
+        self.insert(lane, PartitionProduceBackoff { refusal, until: None }, now)
     }
 
     /// Records that a rejection was sent to the client. The first rejection sent for a paused partition starts the
@@ -78,24 +102,22 @@ impl PartitionsInProduceBackoff {
     /// Returns [`TooManyPartitionsInBackoff`] if the limit on paused lanes has been reached.
     pub fn record_rejection_sent(
         &mut self,
-        lane: u64,
+        lane: Lane,
         refusal: &Refusal,
         now: Instant,
     ) -> Result<(), TooManyPartitionsInBackoff> {
-        let Some(after) = refusal.retry_after() else { return Ok(()) };
-        let until = Some(now + after);
-        match self.0.get_mut(&lane) {
-            Some(pause) => pause.until = pause.until.or(until),
-            None => {
-                self.insert(lane, PartitionProduceBackoff { refusal: refusal.clone(), until }, now)?
-            }
+        self.begin(lane, refusal, now)?;
+        if let Some(pause) = self.0.get_mut(&lane) {
+            let stop = matches!(lane, Lane::ForwardedStream(_)).then_some(FORWARDED_STOP);
+            let length = pause.refusal.retry_after().or(stop);
+            pause.until = pause.until.or(length.map(|length| now + length));
         }
         Ok(())
     }
 
     fn insert(
         &mut self,
-        lane: u64,
+        lane: Lane,
         pause: PartitionProduceBackoff,
         now: Instant,
     ) -> Result<(), TooManyPartitionsInBackoff> {
@@ -114,7 +136,6 @@ impl PartitionsInProduceBackoff {
 mod tests {
     use super::*;
     use duramen_api::partition::ProduceError;
-    use std::time::Duration;
 
     fn for_now() -> Refusal {
         let refusal = Refusal::from(ProduceError::Overloaded {
@@ -131,21 +152,31 @@ mod tests {
         let no = for_now();
         let start = Instant::now();
         let at = |milliseconds: u64| start + Duration::from_millis(milliseconds);
-        pauses.begin(7, &no, start).unwrap();
+        pauses.begin(Lane::Client(7), &no, start).unwrap();
         assert_eq!(
-            pauses.rejection_for(7, at(60_000)),
+            pauses.rejection_for(Lane::Client(7), at(60_000)),
             Some(no.clone()),
             "the client has no answer yet"
         );
-        assert_eq!(pauses.rejection_for(8, at(60_000)), None, "another lane goes on");
-        pauses.record_rejection_sent(7, &no, at(60_000)).unwrap();
-        pauses.record_rejection_sent(7, &no, at(60_050)).unwrap();
-        assert_eq!(pauses.rejection_for(7, at(60_099)), Some(no.clone()));
-        assert_eq!(pauses.rejection_for(7, at(60_100)), None, "it may come back");
-        // A non-retriable rejection does not pause the partition.
-        pauses.record_rejection_sent(7, &Refusal::invalid("never"), at(60_100)).unwrap();
-        assert_eq!(pauses.rejection_for(7, at(60_100)), None);
+        assert_eq!(pauses.rejection_for(Lane::Client(8), at(60_000)), None, "another lane goes on");
+        pauses.record_rejection_sent(Lane::Client(7), &no, at(60_000)).unwrap();
+        pauses.record_rejection_sent(Lane::Client(7), &no, at(60_050)).unwrap();
+        assert_eq!(pauses.rejection_for(Lane::Client(7), at(60_099)), Some(no.clone()));
+        assert_eq!(pauses.rejection_for(Lane::Client(7), at(60_100)), None, "it may come back");
         assert!(pauses.is_empty());
+    }
+
+    #[test]
+    fn a_permanent_error_stops_the_stream_of_its_own_client_only() {
+        let mut pauses = PartitionsInProduceBackoff::default();
+        let now = Instant::now();
+        let lanes = [Lane::Client(7), Lane::ForwardedStream(7), Lane::ForwardedCalls(7)];
+        for lane in lanes {
+            pauses.record_rejection_sent(lane, &Refusal::invalid("never"), now).unwrap();
+        }
+        let mut paused = |at| lanes.map(|lane| pauses.rejection_for(lane, at).is_some());
+        assert_eq!(paused(now), [true, true, false]);
+        assert_eq!(paused(now + FORWARDED_STOP), [true, false, false]);
     }
 
     #[test]
@@ -154,11 +185,20 @@ mod tests {
         let no = for_now();
         let now = Instant::now();
         let max = PAUSES_MAX as u64;
-        assert!((0..max).all(|lane| pauses.record_rejection_sent(lane, &no, now).is_ok()));
-        assert_eq!(pauses.record_rejection_sent(max, &no, now), Err(TooManyPartitionsInBackoff));
-        assert_eq!(pauses.begin(max, &no, now), Err(TooManyPartitionsInBackoff));
-        assert_eq!(pauses.begin(0, &no, now), Ok(()), "one that is known takes no room");
-        pauses.begin(max, &no, now + Duration::from_millis(100)).unwrap();
+        assert!(
+            (0..max).all(|lane| pauses.record_rejection_sent(Lane::Client(lane), &no, now).is_ok())
+        );
+        assert_eq!(
+            pauses.record_rejection_sent(Lane::Client(max), &no, now),
+            Err(TooManyPartitionsInBackoff)
+        );
+        assert_eq!(pauses.begin(Lane::Client(max), &no, now), Err(TooManyPartitionsInBackoff));
+        assert_eq!(
+            pauses.begin(Lane::Client(0), &no, now),
+            Ok(()),
+            "one that is known takes no room"
+        );
+        pauses.begin(Lane::Client(max), &no, now + Duration::from_millis(100)).unwrap();
         assert_eq!(pauses.0.len(), 1);
     }
 }

@@ -135,6 +135,11 @@ impl PeerService {
         let me = self.local_identity()?;
         let node = NodeId(introduction.node);
         if introduction.cluster_id != me.cluster_id {
+            let cluster = sanitize_text(&introduction.cluster_id).to_string();
+            self.deps
+                .addresses
+                .presence()
+                .note_other_cluster(|other| other.calling = Some(cluster));
             return Err(Status::permission_denied(format!(
                 "node {node} belongs to another cluster ({}); this is {} of cluster {}: start it \
                  with the --join addresses of its own cluster, or on an empty directory to join \

@@ -36,8 +36,8 @@ pub fn queue(
     body: &[u8],
 ) -> (Option<pb::EnqueueRequest>, Option<Vec<pb::SettledMessage>>, Option<pb::ListMessagesRequest>)
 {
-    let enqueue = enqueue::read(body).ok().map(|(request, _)| request);
-    let acks = work::read_acks(body).ok().map(|(messages, _)| messages);
+    let enqueue = enqueue::read(body).ok();
+    let acks = work::read_acks(body).ok();
     (enqueue, acks, inspect::read_list(body).ok())
 }
 

@@ -23,13 +23,28 @@ use tokio::time::{Instant, timeout_at};
 /// A request whose records may go to several partitions.
 pub struct MultiPartitionAppendRequest<'a> {
     pub topic: &'a str,
-    /// Whether records are partitioned by key. If `false`, keys are ignored.
-    pub by_key: bool,
+    pub spread: Spread,
     /// The client on whose behalf records are forwarded to leaders on other nodes, or `None` if they must not be
     /// forwarded.
     pub forward_for: Option<&'a str>,
     pub auth: &'a CallerAuthorizer,
     pub call: Call,
+}
+
+/// The way in which a request's records are assigned to partitions.
+#[derive(Debug, Clone, Copy)]
+pub enum Spread {
+    /// By [`default_partition`].
+    Default,
+    /// By key. Records without a key go to the partition whose turn it is.
+    ByKey,
+    /// All records go to the partition whose turn it is.
+    InTurn,
+}
+
+/// Returns the partition of a record whose request names none.
+pub fn default_partition(record: &Record, partitions: u32) -> u32 {
+    record.key.as_deref().map_or(0, |key| partition_of_key(key, partitions))
 }
 
 /// The outcome for the records of one partition.
@@ -59,7 +74,7 @@ struct MultiPartitionAppendResponse<'a> {
 /// Appends each record to its partition, and responds once the appends to all partitions have finished.
 pub async fn append(
     app: &HttpAppState,
-    MultiPartitionAppendRequest { topic, by_key, forward_for, auth, call }: MultiPartitionAppendRequest<'_>,
+    MultiPartitionAppendRequest { topic, spread, forward_for, auth, call }: MultiPartitionAppendRequest<'_>,
     records: Vec<Record>,
 ) -> Result<Response, HttpError> {
     let route = &app.route;
@@ -69,8 +84,11 @@ pub async fn append(
     let in_turn = app.round_robin_counter.fetch_add(1, Ordering::Relaxed) % partitions;
     let mut split: BTreeMap<u32, (Vec<usize>, Vec<Record>)> = BTreeMap::new();
     for (place, record) in records.into_iter().enumerate() {
-        let key = if by_key { record.key.as_deref() } else { None };
-        let partition = key.map_or(in_turn, |key| partition_of_key(key, partitions));
+        let partition = match (spread, record.key.as_deref()) {
+            (Spread::Default, _) => default_partition(&record, partitions),
+            (Spread::ByKey, Some(key)) => partition_of_key(key, partitions),
+            (Spread::ByKey | Spread::InTurn, _) => in_turn,
+        };
         let (places, records) = split.entry(partition).or_default();
         places.push(place);
         records.push(record);

@@ -3,7 +3,7 @@
 use super::body;
 use super::error::HttpError;
 use super::json::{JsonInputRecord, JsonOutputRecord, list_of_at_most};
-use super::multi_partition::{self, MultiPartitionAppendRequest};
+use super::multi_partition::{self, MultiPartitionAppendRequest, Spread, default_partition};
 use super::serve::HttpAppState;
 use crate::net::authenticator::CallerAuthorizer;
 use crate::net::response_memory::ResponseAccount;
@@ -54,8 +54,8 @@ fn bounded<'de, D: Deserializer<'de>>(decoder: D) -> Result<Vec<JsonInputRecord>
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AppendQueryParams {
-    #[serde(default)]
-    partition: PartitionParam,
+    /// By default, records with a key go to their key's partition, and the others to partition 0.
+    partition: Option<PartitionParam>,
     /// If `false`, a node that is not the leader rejects the request instead of forwarding it.
     forward: Option<bool>,
 }
@@ -67,12 +67,6 @@ enum PartitionParam {
     Number(u32),
     Key,
     Any,
-}
-
-impl Default for PartitionParam {
-    fn default() -> Self {
-        Self::Number(0)
-    }
 }
 
 impl TryFrom<String> for PartitionParam {
@@ -91,6 +85,9 @@ impl TryFrom<String> for PartitionParam {
 /// The response to a request that appended records to one partition.
 #[derive(Debug, Serialize)]
 pub struct AppendResponseBody {
+    /// Set if the records' keys chose among several partitions.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    partition: Option<u32>,
     base_offset: u64,
     count: u32,
     timestamp_ms: i64,
@@ -100,6 +97,7 @@ pub struct AppendResponseBody {
 impl From<Ack> for AppendResponseBody {
     fn from(ack: Ack) -> Self {
         Self {
+            partition: None,
             base_offset: ack.base_offset.0,
             count: ack.records,
             timestamp_ms: ack.timestamp.0,
@@ -147,9 +145,9 @@ pub async fn append(
     // Check the query before reading the body, so that a request to an unknown partition fails early.
     let Query(AppendQueryParams { partition, forward }) =
         query.map_err(|error| HttpError::query(&error))?;
-    let number = if let PartitionParam::Number(number) = partition { Some(number) } else { None };
-    catch_up_if_unknown(&app.route.topics, &topic, number.unwrap_or_default()).await?;
-    app.route.topics.partition(&topic, number.unwrap_or_default())?;
+    let number = if let Some(PartitionParam::Number(number)) = partition { number } else { 0 };
+    catch_up_if_unknown(&app.route.topics, &topic, number).await?;
+    app.route.topics.partition(&topic, number)?;
     let limits = &app.limits;
     let body = body::read(body, limits).await?;
     // Check the permission again, because it may have been revoked while a slow client sent the body.
@@ -162,13 +160,35 @@ pub async fn append(
         return Err(HttpError::invalid("the request holds no records"));
     }
     let arrival = app.backend.clock.wall();
-    let records = request.records.into_iter().map(|record| record.into_record(arrival)).collect();
+    let records: Vec<_> =
+        request.records.into_iter().map(|record| record.into_record(arrival)).collect();
     let forward_for = forward.unwrap_or(true).then_some(auth.name());
-    let Some(partition) = number else {
-        let by_key = partition == PartitionParam::Key;
-        let multi_append =
-            MultiPartitionAppendRequest { topic: &topic, by_key, forward_for, auth: &auth, call };
-        return multi_partition::append(&app, multi_append, records).await;
+    let keyed = || records.iter().any(|record| record.key.is_some());
+    let keyed_among = (partition.is_none() && keyed())
+        .then(|| app.route.partition_count(&topic))
+        .filter(|count| *count > 1);
+    let target = match (partition, keyed_among) {
+        (Some(PartitionParam::Key), _) => Err(Spread::ByKey),
+        (Some(PartitionParam::Any), _) => Err(Spread::InTurn),
+        (_, None) => Ok(number),
+        (_, Some(count)) => {
+            let of = |record| default_partition(record, count);
+            let first = of(&records[0]);
+            records.iter().all(|record| of(record) == first).then_some(first).ok_or(Spread::Default)
+        }
+    };
+    let partition = match target {
+        Ok(partition) => partition,
+        Err(spread) => {
+            let request = MultiPartitionAppendRequest {
+                topic: &topic,
+                spread,
+                forward_for,
+                auth: &auth,
+                call,
+            };
+            return multi_partition::append(&app, request, records).await;
+        }
     };
     let pending = {
         let _for_it = app.calls.enter(call);
@@ -184,7 +204,8 @@ pub async fn append(
     let acknowledged = tokio::time::timeout(limits.request_deadline, pending).await;
     let ack = acknowledged.unwrap_or(Err(ProduceError::Deadline));
     let ack = ack.map_err(|error| app.route.with_address(error))?;
-    Ok(Json(AppendResponseBody::from(ack)).into_response())
+    let partition = keyed_among.map(|_| partition);
+    Ok(Json(AppendResponseBody { partition, ..ack.into() }).into_response())
 }
 
 /// Reads records, starting at an offset, at a timestamp or at the start of the log. If `wait_ms` is given, waits up to

@@ -8,11 +8,14 @@ use super::metadata::epoch;
 use super::session::KafkaSession;
 use duramen_api::confirm::ConfirmLeadershipError;
 use duramen_api::partition::{Isolation, Partition, PartitionApi, ReadError};
+use duramen_model::Durability;
+use duramen_model::batch::BatchHeader;
 use duramen_model::batch::{self, BatchLimits};
 use duramen_model::{Offset, Timestamp};
 use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
+use kafka_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
 use kafka_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
@@ -78,9 +81,8 @@ pub async fn handle_list_offsets(
 
 /// Handles `OffsetForLeaderEpoch`, with which a consumer checks whether the log was truncated below its position.
 ///
-/// The response has the partition's current end offset, whichever epoch is requested. This is sufficient because
-/// consumers only see committed records, and those are never replaced. A recovery can lose some, but it skips their
-/// offsets, so a consumer that has read them keeps its position.
+/// Consumers only see committed records. At the durability `fsync` those are never replaced, so the response has the
+/// partition's end. At a weaker level a power cut can lose them, so it has the offset at which a later epoch begins.
 pub async fn handle_offset_for_leader_epoch(
     session: &mut KafkaSession,
     request: OffsetForLeaderEpochRequest,
@@ -99,11 +101,13 @@ pub async fn handle_offset_for_leader_epoch(
                     Isolation::Everything,
                 )
                 .await;
+            let end = match end {
+                Ok((_, end)) => session.end_of_epoch(&topic.topic, &partition, end).await,
+                Err(code) => Err(code),
+            };
             let response = EpochEndOffset::default().with_partition(index);
             partitions.push(match end {
-                Ok((_, end)) => {
-                    response.with_leader_epoch(partition.leader_epoch).with_end_offset(end)
-                }
+                Ok(end) => response.with_leader_epoch(partition.leader_epoch).with_end_offset(end),
                 Err(Code::OffsetNotAvailable) => {
                     response.with_error_code(Code::NotLeaderOrFollower.code())
                 }
@@ -116,7 +120,59 @@ pub async fn handle_offset_for_leader_epoch(
     OffsetForLeaderEpochResponse::default().with_topics(topics)
 }
 
+/// Returns the offset of the first batch below `end` whose leader epoch is above `epoch`, or `end` if there is none.
+async fn first_offset_after_epoch(
+    here: &Partition,
+    epoch: i32,
+    end: Offset,
+) -> Result<Offset, ReadError> {
+    // All batches that begin below `low` are old, and the batch at or after `high` is `found`.
+    let (mut low, mut high, mut found) = (here.known_start()?, end, end);
+    // Search backwards in growing steps, because the answer is usually recent, and old records may be in the store.
+    let mut step = 1;
+    while low < high {
+        let at = Offset(high.0 - step.min((high.0 - low.0).div_ceil(2)));
+        step = step.saturating_mul(2);
+        let mut from = at;
+        let header = loop {
+            let chunk = here.read_isolated(from, 1, Isolation::Everything).await?;
+            match BatchHeader::parse(&chunk.batches) {
+                Err(_) if from < chunk.next && chunk.next < high => from = chunk.next,
+                header => break header.ok().map(|header| (header, chunk.next)),
+            }
+        };
+        match header {
+            Some((header, next)) if header.leader_epoch.cast_signed() <= epoch => {
+                low = next.max(at.next())
+            }
+            Some((header, _)) => {
+                (high, found) = (at.min(header.base_offset), header.base_offset.min(found))
+            }
+            None => high = at,
+        }
+    }
+    Ok(found)
+}
+
 impl KafkaSession {
+    /// Returns the offset at which the requested leader epoch ends, in a partition that ends at `end`.
+    async fn end_of_epoch(
+        &mut self,
+        topic: &str,
+        request: &OffsetForLeaderPartition,
+        end: i64,
+    ) -> Result<i64, Code> {
+        let here = self.leader_to_read(topic, request.partition, request.current_leader_epoch)?;
+        if here.describe().durability == Durability::Fsync || request.leader_epoch < 0 {
+            return Ok(end);
+        }
+        let search =
+            first_offset_after_epoch(&here, request.leader_epoch, Offset(end.unsigned_abs()));
+        let found = tokio::time::timeout(self.app.limits.request_deadline, search).await;
+        let found = found.ok().and_then(Result::ok).ok_or(Code::OffsetNotAvailable)?;
+        Ok(found.0.cast_signed())
+    }
+
     /// Returns the leader epoch, or -1 if the request's version has no such field or no leader is known.
     fn epoch(&self, topic: &str, partition: i32) -> i32 {
         if self.version < 4 {

@@ -307,16 +307,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
                 let stops = wait_for_shutdown(self.session.app.drain.clone());
                 let is_gone = (request.key == ApiKey::ShareFetch as i16)
                     .then(|| Arc::clone(self.session.shares.closed_signal()));
+                let request_key = request.key;
                 let watches = async {
                     if let Some(is_gone) = is_gone {
                         self.frames.wait_closed().await;
                         is_gone.notify_one();
+                    } else if request_key == ApiKey::DeleteTopics as i16 {
+                        // A client that has given up may have created the topic again through another node.
+                        self.frames.wait_closed().await;
+                        return Err(FatalRequestError::Unavailable("the client has left".into()));
                     }
                     std::future::pending().await
                 };
                 let response = tokio::select! {
+                    biased;
+                    cancelled = watches => cancelled,
                     response = response(&mut self.session, request, api) => response,
-                    never = watches => never,
                     () = stops => Err(FatalRequestError::Unavailable("the node is stopping".into())),
                 };
                 drop(reservation);

@@ -151,7 +151,8 @@ pub fn parse_settlement(message: &pb::SettledMessage) -> Result<SettleMessageReq
     let attempt = u16::try_from(message.attempt).unwrap_or(u16::MAX);
     Ok(SettleMessageRequest {
         id,
-        attempt: (attempt > 0).then_some(attempt),
+        // Without an attempt, a late worker could not be told from the current one after a redelivery.
+        attempt: (!message.force).then_some(attempt.max(1)),
         action: verdict,
         produce: None,
         error,

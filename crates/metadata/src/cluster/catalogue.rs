@@ -166,6 +166,8 @@ pub struct Hosted<'c> {
     pub replica: Replica,
     /// The topic's settings, which override the node's own settings.
     pub settings: &'c TopicSettings,
+    /// The topic's replication factor.
+    pub replication_factor: u32,
 }
 
 impl Catalogue {
@@ -191,6 +193,7 @@ impl Catalogue {
                     partition,
                     replica: *replica,
                     settings: &topic.settings,
+                    replication_factor: topic.replication_factor,
                 })
             })
         })

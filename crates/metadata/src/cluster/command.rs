@@ -66,6 +66,13 @@ pub enum Command {
         /// The topic's name.
         name: TopicName,
     },
+    /// Like [`Command::DeleteTopic`], but is rejected if another topic has the name by now.
+    DeleteTopicById {
+        /// The topic's name.
+        name: TopicName,
+        /// The topic's id.
+        id: TopicId,
+    },
     /// Deletes the records before a given offset in each of the listed partitions, in whichever topic has the name
     /// when the command is applied. Use [`Command::DeleteRecordsById`] if the cluster's protocol supports it.
     DeleteRecords {
@@ -269,6 +276,7 @@ impl Command {
             | Self::AddPartitionsOn { name, .. }
             | Self::ResizeNamespace { name, .. } => Some((Action::Alter, name.as_str())),
             Self::DeleteTopic { name }
+            | Self::DeleteTopicById { name, .. }
             | Self::DeleteRecords { name, .. }
             | Self::DeleteRecordsById { name, .. } => Some((Action::Delete, name.as_str())),
             Self::AddReplica { .. }
@@ -305,6 +313,7 @@ impl Command {
             Self::CreateTopicOn { .. } | Self::AddPartitionsOn { .. } => Feature::NamedNodes,
             Self::Restore(RestoreStep::FillAtTerm { .. }) => Feature::RestoreFillTerm,
             Self::Restore(_) => Feature::Restores,
+            Self::DeleteTopicById { .. } => Feature::DeleteTopicById,
             Self::DeleteRecords { .. } => Feature::DeleteRecords,
             Self::DeleteRecordsById { .. } => Feature::DeleteRecordsById,
             Self::ResizeNamespace { .. } | Self::RetireShard { .. } => Feature::QueueShards,
@@ -320,6 +329,9 @@ impl Command {
 
     /// Returns the command as JSON for the audit log, whose format does not depend on the cluster's protocol.
     pub fn to_audit_text(&self) -> String {
+        if let Self::DeleteTopicById { name, .. } = self {
+            return Self::DeleteTopic { name: name.clone() }.to_audit_text();
+        }
         if let Self::DeleteRecordsById { name, before, .. } = self {
             return Self::DeleteRecords { name: name.clone(), before: before.clone() }
                 .to_audit_text();

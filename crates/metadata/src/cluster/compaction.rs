@@ -71,6 +71,7 @@ impl TopicSettings {
     pub fn is_without_effect(&self, name: &str) -> bool {
         let of_tiering = name == REMOTE_STORAGE || name.starts_with("local.retention.");
         has_no_effect(name)
+            && name != super::insync::MIN_INSYNC_REPLICAS
             && !(self.asks_compaction() && COMPACTION_SETTINGS.contains(&name))
             && !(self.is_tiered() && of_tiering)
     }
@@ -78,11 +79,15 @@ impl TopicSettings {
     /// Returns the settings with which a replica of this topic starts, in a cluster whose protocol version is
     /// `protocol`.
     #[must_use]
-    pub fn for_replica(&self, protocol: u32) -> Self {
+    pub fn for_replica(&self, replication_factor: u32, protocol: u32) -> Self {
         let mut settings = self.clone();
         settings.0.retain(|key, _| !describes_cluster(key));
         if Feature::ColdFiles.is_in(protocol) && self.asks_compaction() {
             settings.0.insert(MAY_COMPACT.into(), "true".into());
+        }
+        let copies_min = self.copies_min(replication_factor);
+        if Feature::MinInsyncReplicas.is_in(protocol) && copies_min > 1 {
+            settings.0.insert(super::insync::COPIES_MIN.into(), copies_min.to_string());
         }
         settings
     }

@@ -11,6 +11,7 @@ mod command;
 mod compaction;
 mod damage;
 mod hidden_settings;
+mod insync;
 mod internal_topics;
 pub mod kafka_ranges;
 pub mod options;
@@ -47,6 +48,7 @@ pub use command::{Command, GroupReport, NodeReport, Outcome, Rejection, Rejectio
 pub use compaction::{CompactionSettings, MAY_COMPACT, RECORD_BYTES};
 pub use damage::{DAMAGED_LABEL, damaged_label};
 pub use hidden_settings::is_hidden_setting;
+pub use insync::acknowledged_copies;
 pub use internal_topics::INTERNAL_REPLICATION_MIN;
 pub use internal_topics::{GROUPS_SERVICE, QUEUE_SERVICE, TRANSACTIONS_SERVICE};
 pub use placement::{CLUSTER_NODES_MAX, CONTROLLER_VOTERS_MAX, lost_without};

@@ -14,7 +14,10 @@ use bytes::Bytes;
 use duramen_model::Feature;
 use serde::{Deserialize, Serialize};
 
+use duramen_model::{GroupId, Offset, TopicId};
+use std::collections::BTreeSet;
 use std::num::NonZeroU64;
+use std::ops::Range;
 
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -40,6 +43,12 @@ pub enum OptionChange {
     Recovery(RecoveryStep),
     /// Stores a certificate revocation list, unless a newer one of its CA is stored.
     Revocation(RevocationList),
+    /// Records the offsets that a partition of a restored topic skips, which do not count as lag.
+    RestoredGap {
+        topic: TopicId,
+        partition: u32,
+        gap: Range<Offset>,
+    },
 }
 
 /// Any record of the controller's log.
@@ -87,6 +96,16 @@ impl ClusterOptions {
                 return Ok(std::mem::replace(&mut self.copy_bytes_per_second, *rate) != *rate);
             }
             OptionChange::Revocation(list) => return self.revocations.add(list),
+            OptionChange::RestoredGap { topic, partition, gap } => {
+                let gaps = &mut self.recoveries.inherited_gaps;
+                gaps.insert(GroupId::partition_of(*topic, *partition).raw(), vec![gap.clone()]);
+                let ids: BTreeSet<_> = catalogue.topics.values().map(|topic| topic.id).collect();
+                gaps.retain(|group, _| {
+                    GroupId::from_raw(*group)
+                        .and_then(GroupId::partition)
+                        .is_some_and(|(id, _)| ids.contains(&id))
+                });
+            }
             OptionChange::Placement(change) => self.overrides.apply(catalogue, change)?,
             OptionChange::Recovery(step) => {
                 self.recoveries.apply(catalogue, step)?;
@@ -108,6 +127,7 @@ impl OptionChange {
             Self::Placement(_) => {
                 catalogue.check_stores("moves and maintenance", Feature::PlacementOverrides)
             }
+            Self::RestoredGap { .. } => catalogue.check_stores("a gap", Feature::RestoredGaps),
             Self::Recovery(_) => Recoveries::check_protocol(catalogue),
             Self::Revocation(_) => {
                 catalogue.check_stores("a revocation list", Feature::SharedRevocations)
@@ -122,6 +142,10 @@ impl OptionChange {
             Self::CopyRate(None) => "quota for copies: delete".into(),
             Self::Placement(change) => change.describe(catalogue),
             Self::Recovery(step) => step.describe(catalogue),
+            Self::RestoredGap { topic, partition, gap } => {
+                let name = catalogue.name_of(GroupId::partition_of(*topic, *partition));
+                format!("restore {name}: continue at offset {}", gap.end)
+            }
             Self::Revocation(list) => format!("revocation list of {}", list.authority),
         }
     }

@@ -5,6 +5,7 @@ use super::catalogue::TopicSettings;
 use super::check::{TopicSettingValueType, UNLIMITED};
 use super::compaction::{MAY_COMPACT, RECORD_BYTES};
 use super::hidden_settings;
+use super::insync::COPIES_MIN;
 use super::restoring::RESTORING;
 use super::tables::KEY_INDEX;
 use super::tiering::{LOCAL_RETENTION, LOCAL_RETENTION_BYTES};
@@ -118,6 +119,8 @@ pub struct RecordRules {
     pub needs_key: bool,
     /// The fixed length of every value, if the topic has one. Fixed-length records have neither key nor headers.
     pub value_bytes: Option<u32>,
+    /// The number of replicas that must have a record before it is acknowledged, if the topic asks for several.
+    pub copies_min: Option<u64>,
 }
 
 /// Returns the settings that are stored only under Kafka's names, each with its default.
@@ -130,15 +133,16 @@ pub fn native_setting_name(name: &str) -> Option<&'static str> {
     RENAMED.iter().find(|(kafka, _)| *kafka == name).map(|(_, ours)| *ours)
 }
 
-/// Returns whether `name` is a Kafka setting that is stored but ignored on an ordinary topic. Some of these settings do
-/// take effect on compacted topics.
+/// Returns whether `name` is a Kafka setting that a replica of an ordinary topic does not read. Some of these take
+/// effect on compacted topics, and `min.insync.replicas` through a derived setting.
 pub fn has_no_effect(name: &str) -> bool {
     kafka_settings().any(|(known, _)| known == name) && !RECORD_RULE_SETTINGS.contains(&name)
 }
 
 /// Returns whether `name` is a topic setting that has no counterpart among the node's settings.
 pub fn is_topic_only(name: &str) -> bool {
-    kind_of(name, Feature::ColdFiles.since()).is_some() || name == MAY_COMPACT || name == RESTORING
+    kind_of(name, Feature::ColdFiles.since()).is_some()
+        || [MAY_COMPACT, RESTORING, COPIES_MIN].contains(&name)
 }
 
 /// Returns the type of a setting under the protocol version `protocol`, and the first version that accepts the setting.
@@ -205,6 +209,7 @@ impl TopicSettings {
             after_ms_max: limit(AFTER_MAX),
             needs_key: self.compaction().is_some(),
             value_bytes: self.record_bytes(),
+            copies_min: number(COPIES_MIN),
         }
     }
 

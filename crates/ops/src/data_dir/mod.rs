@@ -90,6 +90,7 @@ pub struct DataDir {
     path: PathBuf,
     node_id: String,
     cluster: OnceLock<Cluster>,
+    was_empty: bool,
     replica_file: Mutex<replicas::CachedReplicaListFile>,
     /// The format version that the `VERSION` file is known to have reached. The mutex also serializes writes to it.
     version: Mutex<u32>,
@@ -142,6 +143,7 @@ impl DataDir {
             path: path.to_owned(),
             node_id,
             replica_file: Mutex::new(replicas::CachedReplicaListFile::open(path, cluster.get())),
+            was_empty: cluster.get().is_none(),
             cluster,
             version: Mutex::new(read_version(path)?),
             _lock: lock,
@@ -194,6 +196,11 @@ impl DataDir {
         // it to appear.
         write_unsynced(&self.path, PORTS, &text)
             .map_err(|source| DataDirError::at(self.path.join(PORTS), source))
+    }
+
+    /// Returns whether the directory belonged to no cluster when it was opened.
+    pub fn was_empty(&self) -> bool {
+        self.was_empty
     }
 
     /// Returns whether the file system supports directory syncs. Without them, a power cut may lose files that were

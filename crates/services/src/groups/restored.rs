@@ -5,6 +5,7 @@ use super::{pending, share};
 use bytes::Bytes;
 use duramen_api::groups::TopicPartition;
 use duramen_model::{Offset, Timestamp, TopicId, TopicName};
+use std::ops::Range;
 
 /// The age above which a restored offset's commit time is reset to the time of the restore. Without this, the offsets
 /// in an old backup would expire immediately.
@@ -20,8 +21,8 @@ pub struct CorrectedGroupRecord {
     pub lowered: Option<(String, TopicPartition, i64, Offset)>,
 }
 
-/// Looks up the id of a topic and the end offset of one of its partitions.
-pub type EndOffsetLookup<'e> = &'e dyn Fn(&TopicName, u32) -> Option<(TopicId, Offset)>;
+/// Looks up the id of a topic, and the gap from the end of a partition's records to its first new offset.
+pub type EndOffsetLookup<'e> = &'e dyn Fn(&TopicName, u32) -> Option<(TopicId, Range<Offset>)>;
 
 /// Returns the correction that a restored group record needs, if any. Offsets of topics that no longer exist need none,
 /// because the coordinator removes them itself.
@@ -43,11 +44,12 @@ pub fn correction(
     }
     let Ok(GroupRecordKey::Offset(group, at)) = stored::read_key(key) else { return None };
     let mut committed = stored::read_offset(value).ok()?;
-    let (_, end) = end_of(&at.topic, at.partition)
+    let (_, Range { start: records_end, end }) = end_of(&at.topic, at.partition)
         .filter(|(topic, _)| committed.topic.is_none_or(|own| own == *topic))?;
     let from = committed.committed.offset;
     let to = i64::try_from(end.0).ok()?;
-    if from > to {
+    // A group that had read everything continues after the gap, so that Kafka's tools show no lag.
+    if from != to && from >= records_end.0.cast_signed() {
         committed.committed.offset = to;
         committed.committed.leader_epoch = -1;
     } else if now.0.saturating_sub(committed.committed_at.0) < RENEWED_AFTER_MS {
@@ -80,7 +82,7 @@ mod tests {
             })
         };
         let corrected = |key: &[u8], value: Bytes| {
-            correction(key, &value, &|_, _| Some((TopicId(2), Offset(5))), now)
+            correction(key, &value, &|_, _| Some((TopicId(2), Offset(5)..Offset(5))), now)
         };
         assert_eq!(corrected(&key, value(5, now, 2)), None);
         assert_eq!(corrected(&key, value(9, now, 1)), None, "of a deleted topic with that name");

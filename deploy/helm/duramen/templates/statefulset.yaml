@@ -28,7 +28,14 @@ spec:
       serviceAccountName: {{ quote . }}
       {{- end }}
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
-      affinity: {{ toJson .Values.affinity }}
+      {{- $affinity := deepCopy (.Values.affinity | default dict) }}
+      {{- if not .Values.sharedMachines }}
+      {{- $apart := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (include "duramen.selector" . | fromYaml)) }}
+      {{- $anti := $affinity.podAntiAffinity | default dict }}
+      {{- $_ := set $anti "requiredDuringSchedulingIgnoredDuringExecution" (append ($anti.requiredDuringSchedulingIgnoredDuringExecution | default list) $apart) }}
+      {{- $_ = set $affinity "podAntiAffinity" $anti }}
+      {{- end }}
+      affinity: {{ toJson $affinity }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1

@@ -128,6 +128,7 @@ impl Jobs {
                 verdict: Some(pb::settled_message::Verdict::Done(true)),
                 produce: Some(result),
                 error: String::new(),
+                force: false,
             };
             let request = pb::SettleRequest { messages: vec![settled] };
             client.send(async |mut queue| queue.settle(request).await).await?;

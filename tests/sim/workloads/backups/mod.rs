@@ -339,6 +339,7 @@ impl Backups {
             restores_offsets: true,
             restores_schemas: false,
             retry_timeout: crate::scenario::PATIENCE,
+            offset_gap: 0,
         };
         let progress = ProgressReporter::default();
         match Box::pin(backup::restore_into_cluster(self.store(), &manifest, &target, &progress))
@@ -356,7 +357,15 @@ pub async fn restore_as_node(cluster: &Cluster, node: usize, name: &str, taken: 
     let store = cluster.backups.0.clone();
     let manifest = backup::open(&store, Some(name)).await.unwrap();
     let runtime = tokio::runtime::Handle::current();
-    let build = move |path: &Path| restore((&store, &runtime), manifest, &[], path, &|_, _| {});
+    let build = move |path: &Path| {
+        restore(
+            (&store, &runtime),
+            manifest,
+            duramen::backup::restore::RestoreScope { topics: &[], offset_gap: 0 },
+            path,
+            &|_, _| {},
+        )
+    };
     let lowered_positions = match start_restored(cluster, node, build).await {
         Ok(restored) => restored.lowered_positions,
         Err(error) => return story::broken("a backup can be restored", error),

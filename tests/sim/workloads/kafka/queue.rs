@@ -74,6 +74,7 @@ fn done(id: String) -> pb::SettledMessage {
         verdict: Some(pb::settled_message::Verdict::Done(true)),
         produce: Some(pb::ProducedResult { topic: RESULTS.into(), value, ..Default::default() }),
         error: String::new(),
+        force: false,
     }
 }
 

@@ -230,7 +230,14 @@ impl<'a, 'c> Episode<'a, 'c> {
             Verdict::ReturnAfterMs(_) => format!("error {}", self.chance.below(1000)),
             _ => String::new(),
         };
-        pb::SettledMessage { id, attempt, verdict: Some(verdict), produce: None, error }
+        pb::SettledMessage {
+            id,
+            attempt,
+            verdict: Some(verdict),
+            produce: None,
+            error,
+            force: false,
+        }
     }
 
     async fn settle(&mut self) -> Option<()> {

@@ -222,6 +222,7 @@ impl WorkQueue {
                 verdict: Some(pb::settled_message::Verdict::Done(true)),
                 produce: Some(result),
                 error: String::new(),
+                force: false,
             });
         }
         let settled = queue.settle(pb::SettleRequest { messages }).await?.settled;

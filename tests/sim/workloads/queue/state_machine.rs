@@ -217,6 +217,7 @@ impl QueueShardRun {
                 verdict: Some(verdict),
                 produce: None,
                 error: request.error,
+                force: false,
             };
             report(match action {
                 LeasedMessageAction::Done => self.model.remove(&settled.id, had_effect),

@@ -4,9 +4,11 @@ mod arguments;
 mod backup;
 mod check;
 mod compaction;
+mod deletion_preview;
 mod enforcement;
 mod hidden_topics;
 mod leaders;
+mod new_table;
 mod nodes;
 mod placement;
 mod quotas;
@@ -31,6 +33,7 @@ use arguments::{
 use duramen_api::blocking::blocking;
 use duramen_api::control::ControlError;
 use duramen_api::directory::DirectoryApi;
+use duramen_api::end_offsets::EndOffsetsApi;
 use duramen_api::groups::GroupsApi;
 use duramen_api::replicas::ReplicaControl;
 use duramen_api::transactions::TransactionsApi;
@@ -45,6 +48,7 @@ use duramen_frontends::refusal::Refusal;
 use duramen_frontends::storage::compaction::CompactionApi;
 use duramen_frontends::storage::integrity::IntegrityApi;
 use duramen_metadata::access::{ANYONE, Action, Effect, Named, read_subject};
+use duramen_metadata::cluster::NodeState;
 use duramen_metadata::cluster::{AccessChange, Command, Outcome};
 use duramen_model::DetailedReason;
 use hidden_topics::HiddenTopics;
@@ -74,6 +78,10 @@ pub struct AdminService {
     pub replication_default: u32,
     /// Checks the name and value of a topic's setting, and returns the value as it is stored.
     pub setting_to_store: SettingNormalizer,
+    /// The node's `log.retention_age` and `log.retention_bytes`, which apply unless a topic has its own.
+    pub default_retention: (Option<Duration>, Option<u64>),
+    /// Looks up partitions' offsets at their leaders.
+    pub end_offsets: Arc<dyn EndOffsetsApi>,
     /// The service directory, or `None` if this node does not register services.
     pub directory: Option<Arc<dyn DirectoryApi>>,
     /// The schema registry, which is served by a separate gRPC service. `None` on a mirror.
@@ -210,11 +218,16 @@ impl pb::admin_server::Admin for AdminService {
         {
             self.check_partition_limit(more)?;
         }
+        let changes = settings(args.settings, self.setting_to_store)?;
+        if alters_settings && !args.force {
+            self.check_keeps_records(&name, &changes).await?;
+        }
+        self.prepare_table(&caller, &name, &changes).await?;
         let command = Command::AlterTopic {
             name: name.clone(),
             partitions: non_zero(args.partitions),
             replication_factor: non_zero(args.replication_factor),
-            settings: settings(args.settings, self.setting_to_store)?,
+            settings: changes,
         };
         self.change(&caller, command).await?;
         Ok(Response::new(self.describe_changed(&name, "altered").await?))
@@ -229,7 +242,9 @@ impl pb::admin_server::Admin for AdminService {
         caller.auth.check(Action::Delete, name.as_str()).map_err(Refusal::from)?;
         let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
         check_not_internal(&catalogue, &name)?;
-        self.change(&caller, Command::DeleteTopic { name }).await?;
+        let time = deadline::at_most(self.wait_max, &caller.metadata);
+        let command = crate::topic_deletion::command(&*self.view.control, name, time).await;
+        self.change(&caller, command.map_err(Refusal::from)?).await?;
         Ok(Response::new(pb::DeleteTopicResponse {}))
     }
 
@@ -308,6 +323,15 @@ impl pb::admin_server::Admin for AdminService {
     ) -> GrpcResult<pb::NodeActionResponse> {
         let (caller, args) = self.split_mutating_request(request)?;
         let (node, name) = self.member(args.node, self.view.control.node()).await?;
+        let shortage = replica_shortage(&self.view.status(), &[node.0]);
+        let is_active = self.view.control.catalogue().node_state(node) == NodeState::Active;
+        if let Some(shortage) = shortage.as_ref().filter(|_| is_active && !args.force) {
+            return Err(Refusal::failed_precondition(format!(
+                "{name} stays, because {shortage}: first start another node with --join, or run \
+                 `duramen topic alter NAME --replication-factor N`; --force accepts fewer replicas"
+            ))
+            .into());
+        }
         self.change(&caller, Command::Leave { node }).await?;
         let mut warnings = Vec::new();
         if !self.is_alive(node) {
@@ -315,7 +339,7 @@ impl pb::admin_server::Admin for AdminService {
                 "{name} is unreachable: its replicas are reassigned to other nodes where possible"
             ));
         }
-        if let Some(shortage) = replica_shortage(&self.view.status(), &[node.0]) {
+        if let Some(shortage) = shortage {
             warnings.push(format!("{shortage}: start another node with --join to restore them"));
         }
         let message = format!(

@@ -9,6 +9,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::cluster::CATALOGUE_BEHIND;
 use duramen_frontends::grpc::{GrpcResult, deadline};
 use duramen_frontends::refusal::Refusal;
+use duramen_metadata::cluster::options::OptionChange;
 use duramen_metadata::cluster::{
     Catalogue, Command, LOCAL_RETENTION, PARTITIONS_MAX, Placement, RestoreStep, Topic,
     TopicSettings,
@@ -116,6 +117,7 @@ impl pb::restores_server::Restores for RestoresService {
         let topic = TopicId(args.topic_id);
         let partition = args.partition;
         let start = Offset(args.deleted_before);
+        let gap = Offset(args.end.saturating_sub(args.gap))..Offset(args.end);
         let control = &self.admin.view.control;
         let term = || unfilled_term(&control.catalogue_with_restoring(), topic, partition);
         let term_before = term();
@@ -136,6 +138,10 @@ impl pb::restores_server::Restores for RestoresService {
             // This step gets no audit log entry, because the entries for the start and the end of the restore already
             // cover all its partitions.
             let filled = async {
+                if !gap.is_empty() && control.catalogue().supports(Feature::RestoredGaps) {
+                    let change = OptionChange::RestoredGap { topic, partition, gap };
+                    control.change_option(None, change).await?;
+                }
                 Ok::<_, Refusal>(control.change_for(caller.auth.on_behalf(), step).await?)
             };
             let time = deadline::at_most(self.admin.wait_max, &caller.metadata);

@@ -6,6 +6,8 @@ use duramen_api::conditions::NodeSelfReportedHealth;
 use duramen_api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
 };
+use duramen_api::end_offsets::EndOffsetsFuture;
+use duramen_api::groups::TopicPartition;
 use duramen_api::leadership::Leadership;
 use duramen_api::presence::{Connections, Presence, PresenceBoard, Present, Seen};
 use duramen_client::wire::pb::duramen::v1::admin_server::Admin;
@@ -13,6 +15,7 @@ use duramen_frontends::grpc::ConnectedClient;
 use duramen_frontends::net::connections::ConnectionActivityTracker;
 use duramen_metadata::cluster::PROTOCOL;
 use duramen_metadata::cluster::{Catalogue, NodeReport, NodeState, OnBehalf};
+use duramen_model::Offset;
 use duramen_model::{Caller, GroupId, ManualClock, NodeId, ReplicaId, Term};
 use duramen_observe::InvalidRequestLog;
 use parking_lot::Mutex;
@@ -175,6 +178,8 @@ impl AdminServiceFixture {
         let peers = missed.clone() as _;
         let view = ClusterView { control: control.clone() as _, leadership, presence, peers, gate };
         let service = AdminService {
+            default_retention: (None, None),
+            end_offsets: Arc::new(NoLeaders),
             transactions: None,
             groups: None,
             links: PeerConnectionPool::new(None, Default::default()),
@@ -244,6 +249,7 @@ async fn a_topic_is_created_described_altered_and_deleted() {
         settings: Some(pb::TopicSettings {
             values: [("retention_age".to_owned(), "7d".to_owned())].into(),
         }),
+        force: true,
     };
     let altered = cluster.service.alter_topic(Request::new(alter)).await.unwrap().into_inner();
     assert_eq!((altered.partitions.len(), altered.replication_factor), (4, 2));
@@ -268,7 +274,7 @@ async fn an_invalid_request_is_refused_with_advice() {
     let asked = pb::DescribeTopicRequest { name: "lag".into() };
     let unknown = cluster.service.describe_topic(Request::new(asked)).await.unwrap_err();
     assert!(unknown.message().contains("duramen topic list"), "{}", unknown.message());
-    let asked = pb::LeaveNodeRequest { node: "n9".into() };
+    let asked = pb::LeaveNodeRequest { node: "n9".into(), force: true };
     let unknown = cluster.service.leave_node(Request::new(asked)).await.unwrap_err();
     assert!(unknown.message().contains("name-2 (node 2)"), "{}", unknown.message());
 }
@@ -330,7 +336,7 @@ async fn n3_is_the_node_of_that_name_and_number_3_only_where_no_node_was_ever_ca
     let cluster = all_alive();
     let named = |number: u32, name: &str| NodeReport { name: name.into(), ..node_self(number) };
     cluster.control.apply(&Command::Register(named(2, "n3"))).unwrap();
-    let leave = |node: &str| Request::new(pb::LeaveNodeRequest { node: node.into() });
+    let leave = |node: &str| Request::new(pb::LeaveNodeRequest { node: node.into(), force: true });
     let done = cluster.service.leave_node(leave("n3")).await.unwrap().into_inner();
     assert_eq!(done.node, 2, "{}", done.message);
     assert!(done.message.starts_with("n3 (node 2) hands over"), "{}", done.message);
@@ -457,4 +463,17 @@ fn a_partition_without_a_majority_is_described_without_a_leader() {
     let status = cluster.status();
     assert_eq!(status.topics[0].partitions[0].leader, 0);
     assert_eq!(status.nodes[0].leaders, 0);
+}
+
+#[derive(Debug)]
+struct NoLeaders;
+
+impl EndOffsetsApi for NoLeaders {
+    fn local_end_offsets(&self, partitions: &[TopicPartition]) -> Vec<Option<Offset>> {
+        vec![None; partitions.len()]
+    }
+
+    fn end_offsets(&self, partitions: Vec<TopicPartition>) -> EndOffsetsFuture {
+        Box::pin(std::future::ready(self.local_end_offsets(&partitions)))
+    }
 }

@@ -289,7 +289,7 @@ fn a_compact_that_was_stored_without_effect_gets_none_by_the_upgrade_or_by_writi
     for policy in [COMPACT, "compact,delete", "delete,compact"] {
         let mut topic = TopicConfigFixture::new(&format!("cleanup.policy={policy}"));
         let compacts = |topic: &TopicConfigFixture| {
-            topic.stored().for_replica(topic.catalogue.protocol).compaction().is_some()
+            topic.stored().for_replica(1, topic.catalogue.protocol).compaction().is_some()
         };
         let before = (topic.all(), topic.expires());
         let protocol = Feature::ColdFiles.since();

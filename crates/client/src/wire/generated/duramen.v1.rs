@@ -25,8 +25,10 @@ pub struct Record {
 pub struct ProduceRequest {
     #[prost(string, tag = "1")]
     pub topic: ::prost::alloc::string::String,
-    #[prost(uint32, tag = "2")]
-    pub partition: u32,
+    /// If unset, partition 0. The request is then rejected if a key in `records` belongs to another partition, as Kafka's
+    /// Java client chooses them.
+    #[prost(uint32, optional, tag = "2")]
+    pub partition: ::core::option::Option<u32>,
     /// Chosen by the client, and echoed in the response.
     #[prost(uint64, tag = "3")]
     pub correlation_id: u64,
@@ -46,6 +48,9 @@ pub struct ProduceRequest {
     /// or later topic of the same name rejects the request as retriable.
     #[prost(uint32, tag = "8")]
     pub topic_id: u32,
+    /// Between nodes: a number for the client's stream, or 0. A rejection also rejects that stream's requests in flight.
+    #[prost(uint64, tag = "9")]
+    pub client_stream: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProduceResponse {
@@ -647,8 +652,9 @@ pub mod log_client {
             self
         }
         /// Appends batches. Responses are sent in request order, each with its request's correlation id. A rejected request
-        /// gets a response with `error`, and the stream stays open. When too many batches are outstanding, the server applies
-        /// backpressure by not reading from the stream.
+        /// gets a response with `error`, and the stream stays open. Later requests for the same partition are rejected too:
+        /// until `retry_after_ms` has passed, or without it, until the client opens a new stream. When too many batches are
+        /// outstanding, the server applies backpressure by not reading from the stream.
         pub async fn produce(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::ProduceRequest>,
@@ -792,8 +798,9 @@ pub mod log_server {
             + std::marker::Send
             + 'static;
         /// Appends batches. Responses are sent in request order, each with its request's correlation id. A rejected request
-        /// gets a response with `error`, and the stream stays open. When too many batches are outstanding, the server applies
-        /// backpressure by not reading from the stream.
+        /// gets a response with `error`, and the stream stays open. Later requests for the same partition are rejected too:
+        /// until `retry_after_ms` has passed, or without it, until the client opens a new stream. When too many batches are
+        /// outstanding, the server applies backpressure by not reading from the stream.
         async fn produce(
             &self,
             request: tonic::Request<tonic::Streaming<super::ProduceRequest>>,
@@ -2507,6 +2514,9 @@ pub struct AlterTopicRequest {
     /// The settings to change. An empty value removes a key.
     #[prost(message, optional, tag = "4")]
     pub settings: ::core::option::Option<TopicSettings>,
+    /// Change the settings even if that deletes records. Otherwise the call fails with the detailed reason DELETES_RECORDS.
+    #[prost(bool, tag = "5")]
+    pub force: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteTopicRequest {
@@ -2714,6 +2724,9 @@ pub struct LeaveNodeRequest {
     /// A node's id, name or uuid. Empty means the responding node.
     #[prost(string, tag = "1")]
     pub node: ::prost::alloc::string::String,
+    /// Leave even if too few nodes would remain for a topic's replication factor.
+    #[prost(bool, tag = "2")]
+    pub force: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReplaceNodeRequest {
@@ -2756,6 +2769,9 @@ pub struct MovePartitionRequest {
     /// The ids or names of the nodes, the preferred leader first. Their number overrides the topic's replication factor.
     #[prost(string, repeated, tag = "3")]
     pub to: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Move even if the partition would have fewer replicas or zones.
+    #[prost(bool, tag = "4")]
+    pub force: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListMovesRequest {}
@@ -3285,6 +3301,9 @@ pub struct HoldRequest {
     /// If set, an access token that replaces the call's token, so that a backup can take longer than a token lives.
     #[prost(string, tag = "8")]
     pub renewed_token: ::prost::alloc::string::String,
+    /// A hash of the backup's URL. The node remembers it with HOLD_STEP_FINISH, and otherwise answers `knows_location`.
+    #[prost(fixed64, tag = "9")]
+    pub location: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HoldResponse {
@@ -3311,6 +3330,9 @@ pub struct HoldResponse {
     pub noted_cuts: ::core::option::Option<NotedCuts>,
     #[prost(enumeration = "AccessSetting", tag = "9")]
     pub access_setting: i32,
+    /// Whether the node has taken part in a backup to the request's `location`.
+    #[prost(bool, tag = "10")]
+    pub knows_location: bool,
 }
 /// The ids of the latest backup cuts that a node has seen. They reveal a disk that was restored from a copy, because it
 /// lacks the cuts taken after the copy.
@@ -6254,7 +6276,7 @@ pub struct SettledMessage {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
     /// The `attempt` of the worker's delivery. If the message has been redelivered since, only `done` has an effect. 0
-    /// matches any attempt.
+    /// stands for the first delivery.
     #[prost(uint32, tag = "2")]
     pub attempt: u32,
     /// With `done`: a record that is appended to a topic exactly once, if and only if this request completes the message.
@@ -6264,6 +6286,9 @@ pub struct SettledMessage {
     /// Only with `return_after_ms`: the reason for the failure. A text above 1,024 bytes is truncated in the middle.
     #[prost(string, tag = "8")]
     pub error: ::prost::alloc::string::String,
+    /// For operators: disregard `attempt`, and act on the current lease, whichever worker holds it.
+    #[prost(bool, tag = "9")]
+    pub force: bool,
     #[prost(oneof = "settled_message::Verdict", tags = "3, 4, 5, 7")]
     pub verdict: ::core::option::Option<settled_message::Verdict>,
 }
@@ -8578,6 +8603,9 @@ pub struct FillPartitionRequest {
     /// The names of the partition's record files (cold files), in ascending order.
     #[prost(string, repeated, tag = "6")]
     pub files: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The number of offsets just before `end` that stay unused, because lost records may have had them.
+    #[prost(uint64, tag = "7")]
+    pub gap: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FillPartitionResponse {

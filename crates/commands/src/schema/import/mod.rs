@@ -109,7 +109,7 @@ fn warn_of_reactivation((subject, number): &SubjectVersionKey, keep_deleted: boo
     let reason = if keep_deleted {
         "an active version refers to it"
     } else {
-        "the source has it, and --keep-deleted was not given"
+        "the source has it, and --revive-deleted was given"
     };
     let subject = one_line(subject);
     eprintln!("warning: the deleted version {number} of {subject} is active again: {reason}");

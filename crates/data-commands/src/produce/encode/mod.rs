@@ -12,7 +12,10 @@ mod tests;
 use super::line_warnings::InputLineWarnings;
 use super::lines::LineSplitter;
 use super::schemas::KeyValueSchemas;
-use crate::input::{InputError, InputFileReader, InputRecord, InputRecordSink};
+use crate::input::{
+    Encoding, InputError, InputFileReader, InputLine, InputLineSplitter, InputRecord,
+    InputRecordSink, ROW_BYTES_MAX,
+};
 use bytes::Bytes;
 use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::{Failure, FailureClass};
@@ -63,6 +66,8 @@ pub struct EncodeOptions {
     pub key: Option<Vec<u8>>,
     /// Whether to treat each line as a key, and write a tombstone for it.
     pub are_tombstones: bool,
+    /// The encoding of lines that hold keys, if it is not UTF-8.
+    pub encoding: Option<&'static Encoding>,
     /// The headers of every record.
     pub headers: Vec<(String, Vec<u8>)>,
     /// The partitioning of records, or `None` if all go to one partition.
@@ -92,7 +97,7 @@ pub enum PartitionStrategy {
     RoundRobin,
     /// By the record's key. Records without a key are distributed round-robin.
     Key,
-    /// The partition that the input specifies for the record, or partition 0 if it specifies none.
+    /// The partition that the input specifies for the record. If it specifies none, the key's partition, or else 0.
     Record,
 }
 
@@ -230,10 +235,16 @@ impl From<InputError> for EncodeAbortReason {
 
 /// Finds the records in the input, and encodes them.
 struct InputParserAndEncoder {
-    splitter: LineSplitter,
-    /// The parser for CSV or JSON input. If it is `None`, the input is plain lines, which `splitter` splits.
-    reader: Option<Box<InputFileReader>>,
+    parser: InputParser,
     output: InputRecordEncoder,
+}
+
+enum InputParser {
+    /// Lines that are stored byte for byte.
+    Bytes(LineSplitter),
+    /// Lines that hold keys. They are decoded, because a stray carriage return would make another key.
+    Keys(InputLineSplitter),
+    File(Box<InputFileReader>),
 }
 
 struct InputRecordEncoder {
@@ -263,12 +274,22 @@ impl InputRecordSink for EncodingRecordSink<'_> {
 
 impl InputParserAndEncoder {
     fn new(options: EncodeOptions, reader: Option<Box<InputFileReader>>) -> Self {
+        let parser = match reader {
+            Some(reader) => InputParser::File(reader),
+            None if options.are_tombstones || options.key_separator.is_some() => {
+                let encoding = options.encoding.unwrap_or(encoding_rs::UTF_8);
+                // A value may contain a carriage return, but a key does not.
+                let is_cr_text = !options.are_tombstones;
+                InputParser::Keys(InputLineSplitter::new(encoding, ROW_BYTES_MAX, is_cr_text))
+            }
+            None => InputParser::Bytes(LineSplitter::default()),
+        };
         let output = InputRecordEncoder {
             writer: PerPartitionBatchBuilder::new(&options),
             notes: InputLineWarnings::default(),
             options,
         };
-        Self { splitter: LineSplitter::default(), reader, output }
+        Self { parser, output }
     }
 
     fn encode_piece(
@@ -277,18 +298,28 @@ impl InputParserAndEncoder {
         now: Timestamp,
         send: EmitRunFn<'_>,
     ) -> Result<(), EncodeAbortReason> {
-        let Self { splitter, reader, output } = self;
-        if let Some(reader) = reader {
-            // Count the input bytes here rather than per row, because decoding changes the size of a row.
+        let Self { parser, output } = self;
+        if !matches!(parser, InputParser::Bytes(_)) {
+            // Count the input bytes here rather than per line, because decoding changes the size of a line.
             output.writer.input_bytes += piece.len() as u64;
-            return reader.push_bytes(piece, &mut EncodingRecordSink { output, now, send });
         }
-        splitter.split(piece, |line| output.push_line(line, 1, now, send))?;
-        let unfinished = splitter.unfinished_bytes();
-        if unfinished > UNFINISHED_BYTES_MAX {
-            return Err(too_large(output.writer.last_line + 1, unfinished, UNFINISHED_BYTES_MAX));
+        match parser {
+            InputParser::File(reader) => {
+                reader.push_bytes(piece, &mut EncodingRecordSink { output, now, send })
+            }
+            InputParser::Keys(lines) => {
+                lines.push_bytes(piece, false, |line| output.push_keyed_line(line, now, send))
+            }
+            InputParser::Bytes(splitter) => {
+                splitter.split(piece, |line| output.push_line(line, true, now, send))?;
+                let unfinished = splitter.unfinished_bytes();
+                if unfinished > UNFINISHED_BYTES_MAX {
+                    let line = output.writer.last_line + 1;
+                    return Err(too_large(line, unfinished, UNFINISHED_BYTES_MAX));
+                }
+                Ok(())
+            }
         }
-        Ok(())
     }
 
     fn encode_values(
@@ -297,7 +328,9 @@ impl InputParserAndEncoder {
         now: Timestamp,
         send: EmitRunFn<'_>,
     ) -> Result<(), EncodeAbortReason> {
-        values.iter().try_for_each(|value| self.output.push_value(value, 0, now, send))
+        (1..).zip(values).try_for_each(|(number, value)| {
+            self.output.push_value(number, value, value.len() as u64, now, send)
+        })
     }
 
     fn flush(&mut self, send: EmitRunFn<'_>) -> Result<(), EncodeAbortReason> {
@@ -305,17 +338,24 @@ impl InputParserAndEncoder {
     }
 
     fn pause(&mut self, now: Timestamp, send: EmitRunFn<'_>) -> Result<(), EncodeAbortReason> {
-        if let Some(reader) = &mut self.reader {
+        if let InputParser::File(reader) = &mut self.parser {
             reader.pause(&mut EncodingRecordSink { output: &mut self.output, now, send })?;
         }
         self.flush(send)
     }
 
     fn finish(&mut self, now: Timestamp, send: EmitRunFn<'_>) -> Result<(), EncodeAbortReason> {
-        let Self { splitter, reader, output } = self;
-        match reader {
-            Some(reader) => reader.finish(&mut EncodingRecordSink { output, now, send })?,
-            None => splitter.finish(|line| output.push_line(line, 0, now, send))?,
+        let Self { parser, output } = self;
+        match parser {
+            InputParser::File(reader) => {
+                reader.finish(&mut EncodingRecordSink { output, now, send })?;
+            }
+            InputParser::Keys(lines) => {
+                lines.push_bytes(&[], true, |line| output.push_keyed_line(line, now, send))?;
+            }
+            InputParser::Bytes(splitter) => {
+                splitter.finish(|line| output.push_line(line, false, now, send))?;
+            }
         }
         self.flush(send)
     }
@@ -325,7 +365,7 @@ impl InputRecordEncoder {
     fn push_line(
         &mut self,
         line: &[u8],
-        newline_bytes: u64,
+        has_newline: bool,
         now: Timestamp,
         send: EmitRunFn<'_>,
     ) -> Result<(), EncodeAbortReason> {
@@ -335,22 +375,32 @@ impl InputRecordEncoder {
         {
             self.options.progress.note(&note);
         }
-        if newline_bytes > 0
-            && let Some(note) = self.notes.line_end(number, line)
-        {
+        if has_newline && let Some(note) = self.notes.line_end(number, line) {
             self.options.progress.note(&note);
         }
-        self.push_value(line, newline_bytes, now, send)
+        self.push_value(number, line, line.len() as u64 + u64::from(has_newline), now, send)
+    }
+
+    fn push_keyed_line(
+        &mut self,
+        line: InputLine<'_>,
+        now: Timestamp,
+        send: EmitRunFn<'_>,
+    ) -> Result<(), EncodeAbortReason> {
+        match line.without_bom().trim_end_matches('\n') {
+            "" => Ok(()),
+            text => self.push_value(line.number, text.as_bytes(), 0, now, send),
+        }
     }
 
     fn push_value(
         &mut self,
+        line: u64,
         text: &[u8],
-        newline_bytes: u64,
+        input_bytes: u64,
         now: Timestamp,
         send: EmitRunFn<'_>,
     ) -> Result<(), EncodeAbortReason> {
-        let line = self.writer.last_line + 1;
         let separator = self.options.key_separator.as_deref();
         let (key, value) = split_key(text, separator);
         if let (Some(separator), None) = (separator, key)
@@ -361,7 +411,7 @@ impl InputRecordEncoder {
         let (key, value) =
             if self.options.are_tombstones { (Some(text), None) } else { (key, Some(value)) };
         let entry = InputRecord { line, last_line: line, key, value, ..InputRecord::default() };
-        self.writer.push(entry, text.len() as u64 + newline_bytes, now, send)
+        self.writer.push(entry, input_bytes, now, send)
     }
 }
 

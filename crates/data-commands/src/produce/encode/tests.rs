@@ -12,6 +12,7 @@ fn options() -> EncodeOptions {
         key_separator: None,
         key: None,
         are_tombstones: false,
+        encoding: None,
         headers: Vec::new(),
         spread: None,
         compression: Compression::None,
@@ -190,4 +191,19 @@ fn the_key_stands_before_the_first_separator() {
     assert_eq!(key("::b"), (Some(&b""[..]), &b"b"[..]));
     assert_eq!(key("a:b"), (None, &b"a:b"[..]));
     assert_eq!(split_key(b"a:b", None), (None, &b"a:b"[..]));
+}
+
+#[test]
+fn a_list_of_keys_reads_the_same_from_any_editor() {
+    let keys = |text: Vec<u8>| -> Vec<Bytes> {
+        let encoded = all(lines(text), EncodeOptions { are_tombstones: true, ..options() });
+        let batches = encoded.into_iter().flat_map(|encoded| encoded.batches);
+        let read = batches.flat_map(|(_, batch)| records(batch, BatchLimits::default()));
+        read.map(|record| record.unwrap().1.key.unwrap().to_vec().into()).collect()
+    };
+    let utf16 = "\u{feff}ada\r\nzoë\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    assert_eq!(keys(utf16), ["ada", "zoë"]);
+    for text in ["ada\nzoë", "\u{feff}ada\r\n\r\nzoë\r\n\r\n", "ada\rzoë\r"] {
+        assert_eq!(keys(text.into()), ["ada", "zoë"], "{text:?}");
+    }
 }

@@ -118,8 +118,9 @@ impl PerPartitionBatchBuilder {
             return Ok(0);
         };
         match (by, entry.key.or(self.options.key.as_deref())) {
-            (PartitionStrategy::Record, _) => {
-                let partition = entry.partition.unwrap_or(0);
+            (PartitionStrategy::Record, key) => {
+                let of_key = || key.map_or(0, |key| partition_of_key(key, partitions.get()));
+                let partition = entry.partition.unwrap_or_else(of_key);
                 if partition < partitions.get() {
                     return Ok(partition);
                 }

@@ -18,7 +18,7 @@ use http::StatusCode;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::json;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The error for an unknown namespace. It is part of the HTTP API, so clients compare against it.
@@ -102,27 +102,19 @@ pub fn object<Q: DeserializeOwned>(body: &[u8]) -> Result<Q, HttpError> {
     parse(body)
 }
 
-/// Parses a request body, and returns the request together with the names of any unknown fields.
-///
-/// The names are collected in a second pass. `serde(flatten)` cannot be used for this, because it would also decode the
-/// unknown fields' values, which can fail.
-pub fn parse_one<Q: DeserializeOwned>(
-    body: &[u8],
-) -> Result<(Q, UnrecognizedRequestFields), HttpError> {
-    let request = parse(body)?;
-    // A request may also be a JSON array of its field values. An array has no field names, so no field is reported as
-    // ignored.
-    let fields = serde_json::from_slice(body).unwrap_or_default();
-    Ok((request, UnrecognizedRequestFields::among([fields], fields_of::<Q>())))
+/// Parses a request body, and rejects unknown fields.
+pub fn parse_one<Q: DeserializeOwned>(body: &[u8]) -> Result<Q, HttpError> {
+    // A request may also be a JSON array of its field values, which has no field names.
+    check_fields::<Q>([serde_json::from_slice(body).unwrap_or_default()], &[])?;
+    parse(body)
 }
 
-/// Parses a JSON array of requests, and returns them together with the names of any unknown fields.
-pub fn list<Q: DeserializeOwned>(
-    body: &[u8],
-) -> Result<(Vec<Q>, UnrecognizedRequestFields), HttpError> {
+/// Parses a JSON array of requests. Rejects unknown fields, except those in `also_known`.
+pub fn list<Q: DeserializeOwned>(body: &[u8], also_known: &[&str]) -> Result<Vec<Q>, HttpError> {
     let BoundedMessageList(requests) = parse(body)?;
     let fields: Vec<JsonFieldMap> = serde_json::from_slice(body).unwrap_or_default();
-    Ok((requests, UnrecognizedRequestFields::among(fields, fields_of::<Q>())))
+    check_fields::<Q>(fields, also_known)?;
+    Ok(requests)
 }
 
 fn parse<Q: DeserializeOwned>(body: &[u8]) -> Result<Q, HttpError> {
@@ -140,25 +132,22 @@ impl<'de, Q: Deserialize<'de>> Deserialize<'de> for BoundedMessageList<Q> {
 /// The field names of a JSON object. A field maps to `None` if its value is `null`, and other values are discarded.
 type JsonFieldMap = BTreeMap<String, Option<IgnoredAny>>;
 
-/// The unrecognized fields of a request. They do not fail the request, but the response lists them.
-pub struct UnrecognizedRequestFields(pub BTreeSet<String>);
+/// Rejects a field that `Q` lacks, unless its value is `null`.
+fn check_fields<Q: DeserializeOwned>(
+    objects: impl IntoIterator<Item = JsonFieldMap>,
+    also_known: &[&str],
+) -> Result<(), HttpError> {
+    let known = fields_of::<Q>();
+    let mut given = objects.into_iter().flatten().filter_map(|(name, value)| value.map(|_| name));
+    let is_known = |name: &str| known.contains(&name) || also_known.contains(&name);
+    given.find(|name| !is_known(name)).map_or(Ok(()), |name| {
+        let name: String = name.chars().take(100).collect();
+        Err(HttpError::invalid(format!("the field {name:?} is unknown: use {}", known.join(", "))))
+    })
+}
 
-impl UnrecognizedRequestFields {
-    fn among(fields: impl IntoIterator<Item = JsonFieldMap>, known: &[&str]) -> Self {
-        let given = fields.into_iter().flatten().filter_map(|(name, value)| value.map(|_| name));
-        Self(given.filter(|name| !known.contains(&name.as_str())).collect())
-    }
-
-    pub fn respond_with(self, status: StatusCode, body: impl Serialize) -> Response {
-        #[derive(Serialize)]
-        struct ResponseListingIgnoredFields<B> {
-            #[serde(flatten)]
-            body: B,
-            #[serde(skip_serializing_if = "BTreeSet::is_empty")]
-            ignored: BTreeSet<String>,
-        }
-        (status, Json(ResponseListingIgnoredFields { body, ignored: self.0 })).into_response()
-    }
+pub fn respond(status: StatusCode, body: impl Serialize) -> Response {
+    (status, Json(body)).into_response()
 }
 
 /// The id or the name of a namespace.

@@ -6,7 +6,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Payload;
 use serde::Serialize;
 
-/// The field names of a [`QueueMessageJson`]. They are not reported as unknown in a request, because a worker may send a
+/// The field names of a [`QueueMessageJson`]. They are not rejected as unknown in a request, because a worker may send a
 /// delivered message back unchanged to acknowledge it or to extend its lease.
 pub const FIELDS: [&str; 15] = [
     "id",

@@ -1,8 +1,6 @@
 //! Serves `POST /message/enqueue`, which adds one message or a list of messages to the work queue.
 
-use super::call::{
-    self, NamespaceKey, QueueHttpRequest, QueueHttpResult, UnrecognizedRequestFields, millis,
-};
+use super::call::{self, NamespaceKey, QueueHttpRequest, QueueHttpResult, millis};
 use crate::http::error::HttpError;
 use crate::http::json::TextOrBase64Bytes;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -64,7 +62,7 @@ pub async fn enqueue(
     QueueHttpRequest { route, mut client, body }: QueueHttpRequest,
 ) -> QueueHttpResult {
     let is_list = is_list(&body);
-    let (request, ignored) = read(&body)?;
+    let request = read(&body)?;
     // Free the body's memory before waiting for the disk.
     drop(body);
     let pb::EnqueueResponse { mut messages, warnings } = if request.messages.is_empty() {
@@ -80,10 +78,7 @@ pub async fn enqueue(
         let message = messages.pop().unwrap_or_default();
         EnqueuedMessageIds::One { msg_id: message.id, existed: message.existed }
     };
-    Ok(ignored.respond_with(
-        StatusCode::CREATED,
-        EnqueueResponseBody { status: "created", ids, warnings },
-    ))
+    Ok(call::respond(StatusCode::CREATED, EnqueueResponseBody { status: "created", ids, warnings }))
 }
 
 /// Returns whether a body is a list of messages. A single message may also be an array, of its field values, but that
@@ -94,12 +89,9 @@ fn is_list(body: &[u8]) -> bool {
 }
 
 /// Parses the messages in a body.
-pub fn read(body: &[u8]) -> Result<(pb::EnqueueRequest, UnrecognizedRequestFields), HttpError> {
-    let (all, ignored): (Vec<MessageToEnqueue>, _) = if is_list(body) {
-        call::list(body)?
-    } else {
-        call::parse_one(body).map(|(entry, ignored)| (vec![entry], ignored))?
-    };
+pub fn read(body: &[u8]) -> Result<pb::EnqueueRequest, HttpError> {
+    let all: Vec<MessageToEnqueue> =
+        if is_list(body) { call::list(body, &[])? } else { vec![call::parse_one(body)?] };
     let mut request = pb::EnqueueRequest::default();
     let bytes = |text: Option<TextOrBase64Bytes>| text.map(|text| text.0.0).unwrap_or_default();
     for new_message in all {
@@ -124,5 +116,5 @@ pub fn read(body: &[u8]) -> Result<(pb::EnqueueRequest, UnrecognizedRequestField
             traceparent: new_message.traceparent.unwrap_or_default(),
         });
     }
-    Ok((request, ignored))
+    Ok(request)
 }

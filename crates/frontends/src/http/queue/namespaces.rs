@@ -34,15 +34,13 @@ impl From<pb::Namespace> for NamespaceResponseBody {
 }
 
 pub async fn create(QueueHttpRequest { route, client, body }: QueueHttpRequest) -> QueueHttpResult {
-    let (CreateNamespaceRequestBody { name, shards }, ignored) = call::parse_one(&body)?;
+    let CreateNamespaceRequestBody { name, shards } = call::parse_one(&body)?;
     let request = pb::CreateNamespaceRequest { name, shards: shards.unwrap_or(1) };
     let created = route.create_namespace(request, &client).await?;
     Ok(match shards {
         // Report the actual number of queue shards, which may differ from the request if the namespace already existed.
-        Some(_) => ignored.respond_with(StatusCode::OK, NamespaceResponseBody::from(created)),
-        None => {
-            ignored.respond_with(StatusCode::OK, json!({ "id": created.id, "name": created.name }))
-        }
+        Some(_) => call::respond(StatusCode::OK, NamespaceResponseBody::from(created)),
+        None => call::respond(StatusCode::OK, json!({ "id": created.id, "name": created.name })),
     })
 }
 

@@ -1,9 +1,6 @@
 //! The calls of a worker: `POST /message/dequeue`, `/message/ack` and `/message/extend`.
 
-use super::call::{
-    self, LIMIT_DEFAULT, NamespaceKey, QueueHttpRequest, QueueHttpResult,
-    UnrecognizedRequestFields, millis,
-};
+use super::call::{self, LIMIT_DEFAULT, NamespaceKey, QueueHttpRequest, QueueHttpResult, millis};
 use super::delivery::{self, MessageListResponseBody};
 use crate::http::error::HttpError;
 use crate::http::json::TextOrBase64Bytes;
@@ -29,7 +26,7 @@ pub struct DequeueRequestBody {
 pub async fn dequeue(
     QueueHttpRequest { route, mut client, body }: QueueHttpRequest,
 ) -> QueueHttpResult {
-    let (args, ignored): (DequeueRequestBody, _) = call::parse_one(&body)?;
+    let args: DequeueRequestBody = call::parse_one(&body)?;
     drop(body);
     let request = pb::DequeueRequest {
         namespace: args.namespace.into(),
@@ -40,7 +37,7 @@ pub async fn dequeue(
     };
     let messages = route.dequeue(request, &mut client).await?.messages;
     let status = if messages.is_empty() { StatusCode::NOT_FOUND } else { StatusCode::OK };
-    Ok(ignored.respond_with(status, MessageListResponseBody::new(messages, None)))
+    Ok(call::respond(status, MessageListResponseBody::new(messages, None)))
 }
 
 /// A worker's acknowledgement of a message. Clients may also send it as the JSON array `[id, ack]`, so the fields that
@@ -60,6 +57,8 @@ pub struct AckRequestBody {
     release: Option<bool>,
     #[serde(default)]
     produce: Option<JobResultRecordJson>,
+    #[serde(default)]
+    force: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -72,25 +71,19 @@ pub struct JobResultRecordJson {
 }
 
 impl AckRequestBody {
-    fn into_settled_message(
-        self,
-        ignored: &mut UnrecognizedRequestFields,
-    ) -> Result<pb::SettledMessage, HttpError> {
-        let Self { id, ack, attempt, delay_seconds, error, release, produce } = self;
-        let of_return = [delay_seconds.map(|_| "delaySeconds"), error.as_ref().map(|_| "error")];
-        let mut of_return = of_return.into_iter().flatten();
+    fn into_settled_message(self) -> Result<pb::SettledMessage, HttpError> {
+        let Self { id, ack, attempt, delay_seconds, error, release, produce, force } = self;
+        let describes_failure = delay_seconds.is_some() || error.is_some();
         if !ack && produce.is_some() {
             return Err(HttpError::invalid(r#"produce needs "ack": true"#));
         }
         let (verdict, error) = match (ack, release.unwrap_or_default()) {
-            (true, false) => {
-                // `delaySeconds` and `error` are ignored rather than rejected in a positive acknowledgement, because
-                // the work is done.
-                ignored.0.extend(of_return.map(str::to_owned));
-                (Verdict::Done(true), None)
+            (true, false) if describes_failure => {
+                return Err(HttpError::invalid(r#"delaySeconds and error need "ack": false"#));
             }
+            (true, false) => (Verdict::Done(true), None),
             (false, false) => (Verdict::ReturnAfterMs(millis(delay_seconds)?), error),
-            (false, true) if of_return.next().is_none() => (Verdict::Release(true), None),
+            (false, true) if !describes_failure => (Verdict::Release(true), None),
             (_, true) => {
                 let message = r#"release needs "ack": false, without delaySeconds and error"#;
                 return Err(HttpError::invalid(message));
@@ -102,22 +95,20 @@ impl AckRequestBody {
         });
         let attempt = attempt.unwrap_or_default();
         let error = error.unwrap_or_default();
-        Ok(pb::SettledMessage { id, attempt, verdict: Some(verdict), produce, error })
+        let force = force.unwrap_or_default();
+        Ok(pb::SettledMessage { id, attempt, verdict: Some(verdict), produce, error, force })
     }
 }
 
 /// Parses the acknowledgements in a body of `/message/ack`.
-pub fn read_acks(
-    body: &[u8],
-) -> Result<(Vec<pb::SettledMessage>, UnrecognizedRequestFields), HttpError> {
-    let (request, mut ignored): (Vec<AckRequestBody>, _) = call::list(body)?;
-    let messages = request.into_iter().map(|ack| ack.into_settled_message(&mut ignored));
-    Ok((messages.collect::<Result<_, _>>()?, ignored))
+pub fn read_acks(body: &[u8]) -> Result<Vec<pb::SettledMessage>, HttpError> {
+    let request: Vec<AckRequestBody> = call::list(body, &delivery::FIELDS)?;
+    request.into_iter().map(AckRequestBody::into_settled_message).collect()
 }
 
 pub async fn ack(call: QueueHttpRequest) -> QueueHttpResult {
-    let (messages, ignored) = read_acks(&call.body)?;
-    settle(call, messages, ignored).await
+    let messages = read_acks(&call.body)?;
+    settle(call, messages).await
 }
 
 #[derive(Deserialize)]
@@ -129,7 +120,7 @@ pub struct ExtendRequestBody {
 }
 
 pub async fn extend(call: QueueHttpRequest) -> QueueHttpResult {
-    let (request, ignored): (Vec<ExtendRequestBody>, _) = call::list(&call.body)?;
+    let request: Vec<ExtendRequestBody> = call::list(&call.body, &delivery::FIELDS)?;
     let mut messages = Vec::new();
     for ExtendRequestBody { id, attempt, lease_seconds } in request {
         let lease_ms = Some(millis(lease_seconds)?).filter(|ms| *ms > 0);
@@ -137,7 +128,7 @@ pub async fn extend(call: QueueHttpRequest) -> QueueHttpResult {
         let attempt = attempt.unwrap_or_default();
         messages.push(pb::SettledMessage { id, attempt, verdict, ..Default::default() });
     }
-    settle(call, messages, ignored).await
+    settle(call, messages).await
 }
 
 #[derive(Serialize)]
@@ -151,15 +142,12 @@ struct AckOrExtendResponseBody {
 async fn settle(
     QueueHttpRequest { route, mut client, body }: QueueHttpRequest,
     messages: Vec<pb::SettledMessage>,
-    mut ignored: UnrecognizedRequestFields,
 ) -> QueueHttpResult {
     drop(body);
-    ignored.0.retain(|name| !delivery::FIELDS.contains(&name.as_str()));
     let ids: Vec<String> = messages.iter().map(|message| message.id.clone()).collect();
     let pb::SettleResponse { settled, .. } =
         route.settle(pb::SettleRequest { messages }, &mut client).await?;
     let without_effect = ids.into_iter().zip(settled).filter(|(_, settled)| !settled);
     let without_effect = without_effect.map(|(id, _)| id).collect();
-    Ok(ignored
-        .respond_with(StatusCode::OK, AckOrExtendResponseBody { status: "ok", without_effect }))
+    Ok(call::respond(StatusCode::OK, AckOrExtendResponseBody { status: "ok", without_effect }))
 }

@@ -75,6 +75,7 @@ impl Catalogue {
                 self.add_partitions_on(name, *partitions, nodes, absent)
             }
             Command::DeleteTopic { name } => self.delete_topic(name),
+            Command::DeleteTopicById { name, id } => self.delete_topic_by_id(name, *id),
             Command::DeleteRecords { name, before } => self.delete_records(name, before),
             Command::DeleteRecordsById { name, id, before } => {
                 self.delete_records_by_id(name, *id, before)

@@ -102,6 +102,16 @@ impl Catalogue {
         self.topics.remove(name).map(|_| Outcome::Done).ok_or_else(|| unknown_topic(name))
     }
 
+    pub(super) fn delete_topic_by_id(&mut self, name: &TopicName, id: TopicId) -> ApplyResult {
+        if self.topics.get(name).is_some_and(|topic| topic.id != id) {
+            return Err(not_now(format!(
+                "the topic {name} was deleted and created again: repeat the request to delete the \
+                 new topic"
+            )));
+        }
+        self.delete_topic(name)
+    }
+
     pub(super) fn delete_records_by_id(
         &mut self,
         name: &TopicName,

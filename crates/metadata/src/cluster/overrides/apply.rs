@@ -5,6 +5,7 @@ use super::{NodeMaintenance, PartitionPin, PinState, PlacementChange, PlacementO
 use crate::cluster::apply::not_now;
 use crate::cluster::catalogue::{Catalogue, NodeState, Placement, ReplicaState, Topic};
 use crate::cluster::command::{Command, Rejection, RejectionKind};
+use duramen_model::Feature;
 use duramen_model::{AUDIT_TOPIC, GroupId, NodeId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,9 +18,13 @@ impl PlacementOverrides {
     ) -> Result<(), Rejection> {
         match change {
             PlacementChange::Move { group, target } => {
-                self.start_move(catalogue, *group, target)?
+                self.start_move(catalogue, *group, target)?;
+                self.adopt_factor(catalogue, *group);
             }
-            PlacementChange::CancelMove { group } => self.cancel_move(catalogue, *group)?,
+            PlacementChange::CancelMove { group } => {
+                self.cancel_move(catalogue, *group)?;
+                self.adopt_factor(catalogue, *group);
+            }
             PlacementChange::Release { group } => {
                 self.pins.remove(group);
             }
@@ -58,6 +63,7 @@ impl PlacementOverrides {
             Command::GroupIs { .. }
             | Command::GroupsAre { .. }
             | Command::DeleteTopic { .. }
+            | Command::DeleteTopicById { .. }
             | Command::Register(_)
             | Command::Leave { .. }
             | Command::Remove { .. } => self.follow_catalogue(catalogue),
@@ -116,6 +122,22 @@ impl PlacementOverrides {
             catalogue.node_name(node),
             catalogue.node_argument(node)
         )))
+    }
+
+    /// If all partitions of the topic of `group` are pinned to the same number of nodes, makes that number the topic's
+    /// replication factor. This is how Kafka's tools change a factor, and added partitions must get it too.
+    fn adopt_factor(&self, catalogue: &mut Catalogue, group: u64) {
+        let Ok((name, topic, _)) = find_partition(catalogue, group) else { return };
+        if !catalogue.supports(Feature::FactorFollowsMoves) || is_internal(name, topic) {
+            return;
+        }
+        let count_of = |group: u64| self.pins.get(&group).map(|pin| pin.target.len() as u32);
+        let Some(factor) = count_of(group) else { return };
+        let mut groups =
+            (0..topic.partitions.len() as u32).map(|it| GroupId::partition_of(topic.id, it));
+        if groups.all(|group| count_of(group.raw()) == Some(factor)) {
+            catalogue.topics.entry(name.clone()).and_modify(|it| it.replication_factor = factor);
+        }
     }
 
     /// Stores a pin. Its move ends at once if the partition is on the target's nodes already.

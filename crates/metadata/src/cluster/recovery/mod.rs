@@ -49,7 +49,7 @@ pub struct Recoveries {
     pub transactions: BTreeMap<u32, BTreeSet<BrokenTransaction>>,
     /// The errors of the steps that nodes are retrying.
     pub failures: BTreeMap<NodeId, String>,
-    /// The offsets that recoveries had skipped when this cluster was built from another, by [`GroupId::raw`].
+    /// The offsets that restores, and the recoveries of earlier clusters, have skipped, by [`GroupId::raw`].
     pub inherited_gaps: BTreeMap<u64, Vec<Range<Offset>>>,
 }
 

@@ -32,7 +32,7 @@ fn only_a_size_limit_that_is_set_after_the_upgrade_makes_segments_smaller() {
     assert!(alter(&mut catalogue, "retention_bytes", "1MiB"));
     assert!(alter(&mut catalogue, "retention_age", ""));
     assert!(!alter(&mut catalogue, "retention_bytes", ""));
-    assert_eq!(catalogue.topics["log"].settings.for_replica(PROTOCOL), TopicSettings::default());
+    assert_eq!(catalogue.topics["log"].settings.for_replica(1, PROTOCOL), TopicSettings::default());
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn the_first_marker_of_the_store_stays_and_restarts_no_replica() {
         catalogue.apply(&Command::keep_store_marker(id)).unwrap();
         assert_eq!(catalogue.store_marker(), Some("first"));
     }
-    assert_eq!(catalogue.topics["log"].settings.for_replica(PROTOCOL), TopicSettings::default());
+    assert_eq!(catalogue.topics["log"].settings.for_replica(1, PROTOCOL), TopicSettings::default());
 }
 
 #[test]

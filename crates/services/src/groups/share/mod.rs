@@ -281,7 +281,7 @@ pub(super) fn correct_restored_record<'k>(
         (_, ShareGroupStateKey::Member(_)) => Some((None, None)),
         (group, ShareGroupStateKey::Deliveries(topic, partition)) => {
             let mut known = stored::read_deliveries(value).ok()?;
-            let (_, end) = end_of(&known.topic, partition).filter(|(id, _)| *id == topic)?;
+            let end = end_of(&known.topic, partition).filter(|(id, _)| *id == topic)?.1.end;
             let from = known.next;
             known.restore(end.0);
             let new = Some(stored::encode_deliveries(&known)).filter(|new| new != value)?;

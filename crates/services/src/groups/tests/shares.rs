@@ -586,7 +586,8 @@ fn a_restore_removes_members_releases_locks_and_lowers_deliveries() {
     it.fetch("a", 8);
     it.ack("a", &[ShareAcknowledgement(0..2, Accept)]).unwrap();
     let corrected = it.stored().into_iter().filter_map(|(key, value)| {
-        let needed = correction(key, value, &|_, _| Some((TopicId(1), Offset(5))), Timestamp(0))?;
+        let needed =
+            correction(key, value, &|_, _| Some((TopicId(1), Offset(5)..Offset(5))), Timestamp(0))?;
         Some(crate::state_machine::KeyValueUpdate { key: key.to_vec().into(), value: needed.value })
     });
     let corrected: Vec<_> = corrected.collect();

@@ -6,6 +6,7 @@ use duramen_api::blocking::blocking;
 use duramen_api::control::ControlError;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::refusal::Refusal;
+use duramen_metadata::cluster::Topic;
 use duramen_metadata::cluster::overrides::{PinState, PlacementChange};
 use duramen_metadata::cluster::planner::PlannerInputs;
 use duramen_metadata::cluster::view::ClusterSnapshot;
@@ -16,7 +17,7 @@ use std::collections::BTreeMap;
 pub(super) async fn start(
     admin: &AdminService,
     caller: &AdminCaller,
-    pb::MovePartitionRequest { topic, partition, to }: pb::MovePartitionRequest,
+    pb::MovePartitionRequest { topic, partition, to, force }: pb::MovePartitionRequest,
 ) -> Result<pb::PartitionMove, Refusal> {
     check_replication(u32::try_from(to.len()).unwrap_or(u32::MAX))
         .map_err(ControlError::Rejected)?;
@@ -24,8 +25,36 @@ pub(super) async fn start(
     for node in to {
         target.push(admin.member(node, None).await?.0);
     }
+    if !force {
+        let name = topic_name(&topic)?;
+        let catalogue = admin.view.catalogue_with(&name).await?;
+        let (_, placement) = find_partition(&catalogue, &name, partition)?;
+        check_keeps_tolerance(&catalogue, &catalogue.topics[&name], placement, &target)?;
+    }
     let request = pb::PartitionRequest { topic, partition };
     change(admin, caller, request, |group| PlacementChange::Move { group, target }).await
+}
+
+/// Rejects a move that would leave a partition with fewer replicas than it has and should have, or in fewer zones.
+fn check_keeps_tolerance(
+    catalogue: &Catalogue,
+    topic: &Topic,
+    placement: &Placement,
+    target: &[NodeId],
+) -> Result<(), Refusal> {
+    let members: Vec<_> = placement.nodes_in(ReplicaState::Member).collect();
+    let factor = topic.replication_factor as usize;
+    let counts = [
+        ("replicas", members.len(), target.len()),
+        ("zones", catalogue.zone_count(&members), catalogue.zone_count(target)),
+    ];
+    match counts.into_iter().find(|(_, has, gets)| *gets < factor.min(*has)) {
+        None => Ok(()),
+        Some((what, has, gets)) => Err(Refusal::failed_precondition(format!(
+            "the partition would go from {has} {what} to {gets}: name all of its nodes with --to, \
+             not only the new ones, or pass --force"
+        ))),
+    }
 }
 
 /// Makes the change that `change_of` builds from the partition's raw group id, and describes the result.

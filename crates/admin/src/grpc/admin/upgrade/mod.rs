@@ -14,6 +14,7 @@ use duramen_frontends::peers::CALL_MAX;
 use duramen_frontends::peers::connection_pool::ON_OWN_BEHALF;
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::access::{AclResourceType, Action, Named, PermissionUse};
+use duramen_metadata::cluster::acknowledged_copies;
 use duramen_metadata::cluster::{Catalogue, Command, Node, NodeState, PROTOCOL};
 use duramen_model::{Feature, NodeId};
 use futures_util::future::join_all;
@@ -63,6 +64,7 @@ impl AdminService {
         if catalogue.supports(Feature::StrictAccess) {
             return Ok(check);
         }
+        check.obstacles.extend(topics_with_too_few_copies(&catalogue));
         let members = catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
         let reports = join_all(members.map(|(id, node)| self.uses_at(&catalogue, *id, node))).await;
         let is_enforced = self.view.gate.goes_by_policy();
@@ -161,4 +163,22 @@ impl AdminService {
         }
         Ok(uses)
     }
+}
+
+/// Lists the topics that will reject records once their `min.insync.replicas` has an effect.
+fn topics_with_too_few_copies(catalogue: &Catalogue) -> impl Iterator<Item = pb::UpgradeObstacle> {
+    catalogue.topics.iter().filter_map(|(name, topic)| {
+        let wanted = topic.settings.copies_min(topic.replication_factor);
+        let voters = topic.partitions.iter().map(|placement| placement.voters().count()).min()?;
+        let copies = acknowledged_copies(voters as u32);
+        (copies < wanted).then(|| pb::UpgradeObstacle {
+            sentence: format!(
+                "{name} will reject records, because its min.insync.replicas asks for {wanted} \
+                 copies, and a majority of its replicas is {copies}"
+            ),
+            commands: vec![format!(
+                "duramen topic alter --set min.insync.replicas={copies} -- {name}"
+            )],
+        })
+    })
 }

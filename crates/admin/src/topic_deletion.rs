@@ -1,0 +1,25 @@
+//! Builds the command that deletes a topic, so that a request that arrives late spares a newer topic of the same name.
+
+use duramen_api::control::{ControlApi, ControlError};
+use duramen_metadata::cluster::Command;
+use duramen_model::{Feature, TopicName};
+use std::time::Duration;
+
+/// Returns the command that deletes the topic which this node knows as `name`.
+///
+/// The round trip to the controller's leader also gives the port time to notice that the client has given up, which
+/// cancels the request.
+pub(crate) async fn command(
+    control: &dyn ControlApi,
+    name: TopicName,
+    time: Duration,
+) -> Result<Command, ControlError> {
+    let id_now = || control.catalogue_with_restoring().topics.get(&name).map(|topic| topic.id);
+    let known = id_now();
+    crate::users::read_confirmed_users(control, time).await?;
+    let is_supported = control.catalogue().supports(Feature::DeleteTopicById);
+    Ok(match known.or_else(id_now).filter(|_| is_supported) {
+        Some(id) => Command::DeleteTopicById { name, id },
+        None => Command::DeleteTopic { name },
+    })
+}
