@@ -99,7 +99,12 @@ async fn measure(args: &KeysArgs, keys: u64) -> Result<[f64; 8], BenchError> {
     let settings = settings_of(&[("key_index", "true")]);
     client
         .admin()
-        .alter_topic(pb::AlterTopicRequest { name: TOPIC.into(), settings, ..Default::default() })
+        .alter_topic(pb::AlterTopicRequest {
+            name: TOPIC.into(),
+            settings,
+            force: true,
+            ..Default::default()
+        })
         .await?;
     let [build, appends, slowest] = append_until_indexed(&client).await?;
     let bytes = (resident() - before) / keys as f64;

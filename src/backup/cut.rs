@@ -5,6 +5,8 @@
 //! offsets are collected first for consumer groups, then for work queues, and then for ordinary topics. This order
 //! ensures that no committed offset is ahead of its records, and that no finished job lacks its result. The schema
 //! registry comes last, so that no record lacks its schema.
+//!
+//! Acknowledgements are delayed too, so a record that a client wrote after another was acknowledged never lacks that one.
 
 use super::BackupError;
 use super::error::{failed, interrupted};
@@ -152,12 +154,12 @@ async fn check_obstacles(
 
 async fn try_once(cluster: &mut ClusterRetentionHold) -> Result<ConsistentCut, ConsistentCutError> {
     let (before, _) = fetch_catalogue(cluster).await?;
+    check_obstacles(cluster, &before).await?;
     let transactions = before.topics.values().find(|it| it.internal() == Some(TRANSACTIONS));
     let Some(transactions) = transactions.filter(|_| !is_injected(InjectedBug::CutWithoutPause))
     else {
         return while_paused(cluster, &before).await;
     };
-    check_obstacles(cluster, &before).await?;
     let cut = async {
         let paused = run_on_all_nodes(cluster, &hold_request(pb::HoldStep::Pause)).await?;
         let paused: BTreeSet<u32> = paused.into_iter().flat_map(|it| it.coordinators).collect();
@@ -177,6 +179,24 @@ async fn try_once(cluster: &mut ClusterRetentionHold) -> Result<ConsistentCut, C
 }
 
 async fn while_paused(
+    cluster: &mut ClusterRetentionHold,
+    before: &Catalogue,
+) -> Result<ConsistentCut, ConsistentCutError> {
+    let delay =
+        |is_on| pb::HoldRequest { delays_acks: Some(is_on), ..hold_request(pb::HoldStep::Check) };
+    let cut = async {
+        run_on_all_nodes(cluster, &delay(true)).await?;
+        collect_ends(cluster, before).await
+    };
+    let cut = match cut.await {
+        Err(ConsistentCutError::Fatal(error)) => return Err(error.into()),
+        cut => cut,
+    };
+    let released = run_on_all_nodes(cluster, &delay(false)).await;
+    cut.and_then(|cut| released.map(|_| cut))
+}
+
+async fn collect_ends(
     cluster: &mut ClusterRetentionHold,
     before: &Catalogue,
 ) -> Result<ConsistentCut, ConsistentCutError> {

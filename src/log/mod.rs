@@ -77,6 +77,7 @@ mod space;
 mod spare;
 mod time_index;
 mod to_object;
+pub(crate) mod token_file;
 mod trim;
 mod view;
 mod zeros;

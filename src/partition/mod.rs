@@ -5,6 +5,7 @@
 //! [`gather`] decides when a flush starts, and [`peers`] sends Raft messages. `facts.rs` is what a replica reports for
 //! diagnosis.
 
+pub(crate) mod ack_hold;
 pub(crate) mod commit_wait;
 pub(crate) mod entry_memory;
 pub(crate) mod facts;

@@ -9,6 +9,7 @@ use crate::tree::{NodeError, task};
 use duramen_api::control::{ControlApi, until_catalogue};
 use duramen_api::presence::{OtherClusters, PresenceBoard};
 use duramen_metadata::cluster::Catalogue;
+use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::TERM_STEP;
 use duramen_ops::data_dir::DataDirError;
 use duramen_supervision::Supervisor;
@@ -83,9 +84,16 @@ async fn run(
     presence: PresenceBoard,
     is_new: bool,
 ) -> String {
-    let SharedReplicaDeps { disk, space, settings, logger, .. } = context;
+    let SharedReplicaDeps { disk, space, settings, logger, .. } = context.clone();
+    // A node on an old disk keeps running without its replicas, so that it can report the problem.
+    let watching_disk = async {
+        super::stale_disk::until_proved(&context, &*control).await;
+        context.rollback.set();
+        std::future::pending().await
+    };
     let mut others = presence.other_clusters();
     let eviction = tokio::select! {
+        never = watching_disk => never,
         _ = until_catalogue(&*control, |_| control.is_given_up()) => Eviction::Lost,
         Ok(others) = others.wait_for(|others| {
             control.has_loaded() && is_displaced(&control.catalogue(), others, is_new)
@@ -111,5 +119,8 @@ async fn run(
 fn is_displaced(catalogue: &Catalogue, others: &OtherClusters, is_new: bool) -> bool {
     let is_alone = catalogue.nodes.len() == 1;
     let is_restored = catalogue.controller.term.0 >= TERM_STEP;
-    is_alone && !is_restored && (others.at_seed.is_some() || is_new && others.calling.is_some())
+    !is_injected(InjectedBug::TrustOwnDisk)
+        && is_alone
+        && !is_restored
+        && (others.at_seed.is_some() || is_new && others.calling.is_some())
 }

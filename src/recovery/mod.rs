@@ -8,6 +8,7 @@ pub(crate) mod eviction;
 mod rebuild;
 mod round;
 mod services;
+mod stale_disk;
 
 use crate::replicas::partition::SharedReplicaDeps;
 use crate::replicas::topics::NodeTopicService;

@@ -24,6 +24,7 @@ use crate::log::disk::Disk;
 use crate::log::journal::LogKey;
 use crate::log::scrub::SuspectFiles;
 use crate::log::{LogOptions, Priority, SpaceAccount, frame};
+use crate::partition::ack_hold::AckHold;
 use crate::partition::entry_memory::EntryMemory;
 use crate::partition::gather::GatherOptions;
 use crate::partition::peers::PeerPost;
@@ -89,6 +90,8 @@ pub(crate) struct SharedReplicaDeps {
     pub(crate) uploads: Arc<RestoreStagingArea>,
     pub groups: Arc<Groups>,
     pub rollback: Arc<RollbackFlag>,
+    /// Lets a backup delay acknowledgements.
+    pub ack_hold: Arc<AckHold>,
     pub leadership: Arc<Leadership>,
     pub peer_sender: Arc<dyn PeerPost>,
     pub single_node: Arc<dyn SingleNodeCheck>,
@@ -294,6 +297,11 @@ impl RunningReplica {
             planned_incarnation: Arc::clone(&context.groups.planned_incarnation),
             heartbeats: Arc::clone(&context.groups.heartbeats),
             rollback: Arc::clone(&context.rollback),
+            // A backup reads the catalogue during its hold, so the controller gets a hold that nobody takes.
+            ack_hold: match partition_plan.group {
+                GroupId::CONTROLLER => Arc::default(),
+                _ => Arc::clone(&context.ack_hold),
+            },
             cache_memory: context.memory.caches.clone(),
             producer_memory: context.memory.producers.clone(),
             peers: Arc::clone(&context.peer_sender),

@@ -352,10 +352,10 @@ fn a_client_that_sends_nonsense_is_named_with_its_last_mistake() {
         );
         scenario.until_line(&["a client sends invalid requests", "peer=127.0.0.1:"]).await;
         // Within a stream a refusal is a response, and the call itself succeeds.
-        let stream = tokio_stream::iter(vec![nonsense, one_record("good")]);
+        let stream = tokio_stream::iter(vec![one_record("good"), nonsense]);
         let mut answers = bad.produce(stream).await.unwrap().into_inner();
-        assert!(answers.message().await.unwrap().unwrap().error.is_some());
         assert!(answers.message().await.unwrap().unwrap().error.is_none());
+        assert!(answers.message().await.unwrap().unwrap().error.is_some());
         let explained = scenario.until_explained(Reason::BadClient).await;
         assert!(explained.sentence.contains("2 requests"), "{}", explained.sentence);
         // An operator's typing error does not count as a client's mistake.

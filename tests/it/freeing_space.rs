@@ -19,7 +19,7 @@ const RESERVE: u64 = MIB;
 const CAPACITY: u64 = 10 * MIB;
 const PARTITIONS: u32 = 12;
 const LOWER_RETENTION: &str =
-    "topic alter events --set retention_bytes=1KiB --set segment_age_max=1s";
+    "topic alter events --yes --set retention_bytes=1KiB --set segment_age_max=1s";
 
 fn small_disk() -> SimDisk {
     let disk = SimDisk::new();
@@ -120,7 +120,7 @@ fn partitions_stop_at_the_reserve_together_and_retention_frees_the_disk() {
 #[test]
 fn retention_frees_a_disk_that_another_program_has_filled() {
     let node = filled_by_another_program();
-    done(&node, "topic alter events --set retention_age=1s", "");
+    done(&node, "topic alter events --yes --set retention_age=1s", "");
     node.until("the disk is freed", is_freed);
     until_it_stores(&node, "events");
 }
@@ -155,7 +155,7 @@ fn the_last_cold_file_can_be_removed_from_a_disk_that_another_program_has_filled
         has_cold_file(node) && node.sim_disk().used_bytes() < 9 * MIB
     });
     let node = restart_without_a_free_block(node);
-    done(&node, "topic alter events --set retention_age=1s", "");
+    done(&node, "topic alter events --yes --set retention_age=1s", "");
     node.until("the disk is freed", is_freed);
     assert!(produce(&node, 1, "60s"));
 }

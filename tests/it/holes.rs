@@ -117,7 +117,7 @@ pub fn assert_read_by_all(node: &TestNode, expected: &[u64], end: u64) {
 #[test]
 fn a_compacted_topic_is_read_by_all_and_shows_what_was_reclaimed() {
     let node = TestNode::start();
-    done(&node, "topic alter log --set cleanup=compact", "");
+    done(&node, "topic alter log --yes --set cleanup=compact", "");
     let large = "0".repeat(1000);
     done(&node, "produce log --key-separator =", &format!("a={large}\nc=\nb=2\nb=3\nd=4\n"));
     done(&node, "produce log -k a 5", "");

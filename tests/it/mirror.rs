@@ -366,7 +366,7 @@ fn a_mirror_copies_transactions_and_serves_only_the_committed_ones() {
 fn a_mirror_keeps_the_offsets_across_holes_and_continues_after_them() {
     let source = TestNode::start();
     let directory = TempDir::new().unwrap();
-    holes::done(&source, "topic alter log --set cleanup=compact", "");
+    holes::done(&source, "topic alter log --yes --set cleanup=compact", "");
     source.until("the replica has the new settings", |node| node.log().compaction().is_some());
     holes::done(&source, "produce log -k a 0", "");
     holes::done(&source, "produce log -k b 1 2", "");
@@ -400,7 +400,7 @@ fn a_mirror_keeps_its_records_between_an_open_transaction_and_a_hole() {
     });
     holes::done(&source, "produce log -k a 2 3", "");
     holes::end(&source, 1, false);
-    holes::done(&source, "topic alter log --set cleanup=compact", "");
+    holes::done(&source, "topic alter log --yes --set cleanup=compact", "");
     source.until("the replica has the new settings", |node| node.log().compaction().is_some());
     holes::done(&source, "topic compact log", "");
     on_a_system(async {

@@ -120,6 +120,13 @@ fn import(node: &TestNode, source: Source, code: i32) -> String {
     errors
 }
 
+fn revive(node: &TestNode, source: Source) -> String {
+    let line = format!("schema import --revive-deleted --from {}", source.start());
+    let (code, notes) = command(node, &line, "");
+    assert_eq!(code, 0, "{notes}");
+    notes
+}
+
 fn request(node: &TestNode, line: &str, body: &Value) -> Value {
     let (method, target) = line.split_once(' ').unwrap();
     let body = if body.is_null() { String::new() } else { body.to_string() };
@@ -262,7 +269,7 @@ fn a_repeated_import_follows_the_sources_deletions_and_notes_what_it_does_not_co
         "/config/a" => Some((200, json!({"compatibilityLevel": "FULL", "alias": "b"}))),
         _ => None,
     });
-    let notes = import(&node, Source { hook, ..Source::of(versions.clone()) }, 0);
+    let notes = revive(&node, Source { hook, ..Source::of(versions.clone()) });
     assert_eq!(
         summary(get(&node, "/schemas?deleted=true").as_array().unwrap()),
         summary(&versions)
@@ -306,7 +313,7 @@ fn a_source_that_rejects_the_limit_is_paged_by_offset() {
 }
 
 #[test]
-fn a_repeated_import_keeps_local_deletions_on_request_and_warns_of_each_that_it_undoes() {
+fn a_repeated_import_keeps_local_deletions_and_warns_of_each_that_it_undoes() {
     let node = TestNode::start();
     let mut versions = vec![version("a", 1, 1), version("b", 1, 2)];
     import(&node, Source::of(versions.clone()), 0);
@@ -316,10 +323,10 @@ fn a_repeated_import_keeps_local_deletions_on_request_and_warns_of_each_that_it_
         "references": [{"name": "F2", "subject": "b", "version": 1}]}));
 
     let url = Source::of(versions.clone()).start();
-    let (code, notes) = command(&node, &format!("schema import --keep-deleted --from {url}"), "");
+    let (code, notes) = command(&node, &format!("schema import --from {url}"), "");
     assert!(code == 0 && notes.contains("version 1 of b is active again"), "{notes}");
     assert_eq!(get(&node, "/subjects"), json!(["b", "c"]));
 
-    let notes = import(&node, Source::of(versions), 0);
+    let notes = revive(&node, Source::of(versions));
     assert!(notes.contains("version 1 of a is active again"), "{notes}");
 }

@@ -11,6 +11,7 @@ use duramen_model::{GroupId, NodeId, RaftIndex, ReplicaId, Term};
 use duramen_sim::{Machine, elapsed, unobserved};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 const SAME_ENTRIES: &str = "replicas commit the same entry at each index";
@@ -27,6 +28,18 @@ pub const FIRST_STANDALONE_MACHINE: usize = 10;
 
 /// The history of each group, by its id and its founder.
 static GROUPS: Mutex<BTreeMap<(GroupId, ReplicaId), GroupHistory>> = Mutex::new(BTreeMap::new());
+
+/// A bit for each machine that runs on a wrong disk, and so breaks the rules by definition.
+static IGNORED: AtomicU32 = AtomicU32::new(0);
+
+/// Stops checking the replicas on a machine.
+pub fn ignore(machine: usize) {
+    IGNORED.fetch_or(1 << machine, Ordering::Relaxed);
+}
+
+pub fn is_unchecked(machine: usize) -> bool {
+    machine >= FIRST_STANDALONE_MACHINE || IGNORED.load(Ordering::Relaxed) & 1 << machine != 0
+}
 
 pub fn install() {
     raft_events::observe(on_event);
@@ -97,7 +110,7 @@ pub fn committed_prefix(group: GroupId, replica: ReplicaId) -> Option<CommittedP
 
 fn on_event(group: GroupId, replica: ReplicaId, log: ReplicaLogState<'_>, event: RaftEvent) {
     let node = Machine::current().number();
-    if node >= FIRST_STANDALONE_MACHINE {
+    if is_unchecked(node) {
         return;
     }
     // The kernel cannot switch threads in here, so no thread is killed while it holds the lock.

@@ -80,6 +80,7 @@ const TESTS: &[(InjectedBug, Test)] = &[
     (ReportUnsavedMembers, SwarmWith("--workload topics --alone --drill CrashAfterShrink")),
     (ShareOneConnection, SwarmWith("--workload topics --alone --without lasting,drill")),
     (ReuseLostOffsets, SwarmWith("--recovery")),
+    (TrustOwnDisk, SwarmWith("--workload members --alone --nodes 3")),
     (VotersIgnoreZones, SwarmWith("--workload topics --alone --nodes 4")),
     (
         LeadWithoutController,

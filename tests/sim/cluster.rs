@@ -196,6 +196,13 @@ impl Cluster {
         self.lost.borrow_mut().insert(node, member.settings);
     }
 
+    /// Starts a node that is not a member, and which nothing restarts if it fails.
+    pub fn start_stranger(&self, machine: usize, change: impl FnOnce(&mut Settings)) -> Process {
+        let mut settings = self.settings(machine, &self.nodes());
+        change(&mut settings);
+        Process::start(machine, settings, self.filter, Excuse::Outage)
+    }
+
     /// Starts a lost node, which nothing restarts if it fails.
     pub fn start_lost(&self, node: usize) -> Process {
         story::say(format!("the lost n{node} starts"));

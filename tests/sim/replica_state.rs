@@ -4,7 +4,7 @@
 //! Clients notice a wrong state on one replica only if further faults make them depend on it. These checks need no
 //! such luck.
 
-use crate::agreement::{self, FIRST_STANDALONE_MACHINE, Violation};
+use crate::agreement::{self, Violation};
 use crate::story;
 use duramen::actors::inspection::{self, ReplicaInspector, ReplicaStateEvent};
 use duramen::log::Log;
@@ -85,7 +85,7 @@ impl ReplicaInspector for Inspector {
         event: ReplicaStateEvent<'_>,
     ) {
         let node = Machine::current().number();
-        if node >= FIRST_STANDALONE_MACHINE || agreement::may_have_lost_entries(group, founder) {
+        if agreement::is_unchecked(node) || agreement::may_have_lost_entries(group, founder) {
             return;
         }
         let result = check_encoding(event).and_then(|()| {

@@ -36,7 +36,7 @@ const RECORD_INTERVAL: Duration = Duration::from_millis(20);
 pub fn request(topic: &str, change: (&str, &str)) -> pb::AlterTopicRequest {
     let values = [(change.0.to_owned(), change.1.to_owned())].into();
     let settings = Some(pb::TopicSettings { values });
-    pb::AlterTopicRequest { name: topic.into(), settings, ..Default::default() }
+    pb::AlterTopicRequest { name: topic.into(), settings, force: true, ..Default::default() }
 }
 
 /// A producer that never retries gets each record acknowledged at the next offset, and the term stays.

@@ -192,6 +192,27 @@ pub(super) async fn locate(
     Ok(ResolvedStartOffset { offset: Offset(base_offset), end, topic_id, remaining_count })
 }
 
+/// Returns once the node's replica has all records that were acknowledged before the call. Unlike a linearizable read
+/// of committed records, this does not wait for open transactions.
+pub(super) async fn confirm_complete(
+    client: &mut Client,
+    target: &Target,
+) -> Result<(), ClientError> {
+    let message = pb::FetchRequest {
+        topic: target.topic.clone(),
+        partition: target.partition,
+        consistency: pb::Consistency::Linearizable.into(),
+        position: Some(Position::End.into()),
+        max_bytes: 1,
+        format: pb::FetchFormat::Batches.into(),
+        holes: true,
+        uncommitted: true,
+        ..Default::default()
+    };
+    let result = client.grpc.fetch_once(request(client, message)).await;
+    result.map(drop).map_err(|status| ClientError::of(status, &client.address))
+}
+
 impl Chunk {
     /// Removes the records before the offset `from`, which must lie inside the chunk. If `from` is in the middle of a
     /// batch, the rest of that batch is re-encoded. This can happen after a failover, because replicas compact at

@@ -10,6 +10,7 @@ use duramen_api::append::AppendRequest;
 use duramen_api::current_topic::{
     FreshlyResolvedTopic, LinearizableReadTopic, partition_by_id, read_while_confirming,
 };
+use duramen_api::partition::Isolation;
 use duramen_api::partition::{
     LeaderHint, Partition, PartitionApi, PendingAck, ProduceError, ReadError, until_stable,
 };
@@ -224,12 +225,13 @@ impl PartitionRouter {
         partition: u32,
         client: &CallerAuthorizer,
         time: Duration,
+        isolation: Isolation,
     ) -> Result<Partition, Refusal> {
         self.quotas.admit_read(Some(client)).map_err(RoutedReadError::from)?;
         let read = move |current: LinearizableReadTopic| async move {
             partition_by_id(&self.topics, topic, current.layout().id, partition)?;
             let replica = self.local_replica(topic, partition)?;
-            catch_up(&replica, time).await?;
+            catch_up(&replica, time, isolation).await?;
             Ok::<_, Refusal>(replica)
         };
         let confirmation = FreshlyResolvedTopic::confirm(&self.topics, topic);
@@ -295,12 +297,25 @@ fn request(
 ///
 /// # Errors
 /// Fails if the leader is unreachable, the replica is too far behind, or a transaction stays open.
-async fn catch_up(partition: &Partition, time: Duration) -> Result<(), ReadError> {
+async fn catch_up(
+    partition: &Partition,
+    time: Duration,
+    isolation: Isolation,
+) -> Result<(), ReadError> {
     let unavailable = |message: &str| ReadError::unavailable(message.into(), RETRY_AFTER);
     let mut index = None;
     let caught_up = async {
         let wanted = *index.insert(partition.read_index().await?);
-        let moved = until_stable(partition, &mut partition.watch(), |end| end >= wanted).await;
+        let mut watermark = partition.watch();
+        let moved = match isolation {
+            Isolation::Everything => {
+                watermark.wait_for(|end| *end >= wanted).await.map(drop).map_err(drop)
+            }
+            _ => until_stable(partition, &mut watermark, |end| end >= wanted)
+                .await
+                .map(drop)
+                .map_err(drop),
+        };
         moved.map_err(|_| unavailable("the partition has stopped"))
     };
     if let Ok(outcome) = tokio::time::timeout(time, caught_up).await {

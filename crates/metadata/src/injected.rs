@@ -120,6 +120,8 @@ declare! {
     ShareOneConnection = "share-one-connection",
     /// A partition that is recovered in place continues without a margin, at the offsets of its lost records.
     ReuseLostOffsets = "reuse-lost-offsets",
+    /// A node keeps serving on an empty, foreign or outdated disk, although members know better.
+    TrustOwnDisk = "trust-own-disk",
 }
 
 /// Whether the feature `injected-bugs` is enabled, which is the case only in builds of duramen's own tests.

@@ -98,6 +98,8 @@ pub enum Feature {
     MinInsyncReplicas,
     /// Moving all partitions of a topic to the same number of nodes changes its replication factor.
     FactorFollowsMoves,
+    /// The controller stores a token of each node's data directory.
+    DirectoryTokens,
 }
 
 impl Feature {
@@ -138,7 +140,8 @@ impl Feature {
             | Self::RestoredGaps
             | Self::DeleteTopicById
             | Self::MinInsyncReplicas
-            | Self::FactorFollowsMoves => 18,
+            | Self::FactorFollowsMoves
+            | Self::DirectoryTokens => 18,
         }
     }
 

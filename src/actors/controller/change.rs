@@ -341,6 +341,7 @@ impl Control {
         if catalogue.is_founded() {
             commands.iter().try_for_each(|command| catalogue.check_protocol(command))?;
             commands.iter().try_for_each(|command| self.check_case_conflict(command))?;
+            commands.iter().try_for_each(|command| catalogue.check_copies_min(command))?;
         }
         let protocol = catalogue.protocol;
         let snapshot = self.snapshot(&catalogue);

@@ -437,7 +437,8 @@ impl RaftActor {
                 break;
             };
             self.plan.published.commit(placed.base.plus(u64::from(placed.records)));
-            let outcomes = self.proposals.acknowledge_committed(placed, durability);
+            let outcomes =
+                self.proposals.acknowledge_committed(placed, durability, &self.plan.ack_hold);
             self.record_outcomes(outcomes);
             reached = Some(placed.index);
         }

@@ -3,6 +3,7 @@
 use super::SharedHeartbeats;
 use crate::actors::groups::Wanted;
 use crate::log::batch::BatchLimits;
+use crate::partition::ack_hold::AckHold;
 use crate::partition::gather::GatherOptions;
 use crate::partition::peers::PeerPost;
 use crate::partition::published::{Published, TopicAppendSettings};
@@ -82,6 +83,8 @@ pub struct RaftPlan {
     pub planned_incarnation: Arc<AtomicU32>,
     pub(crate) heartbeats: Arc<SharedHeartbeats>,
     pub(crate) rollback: Arc<RollbackFlag>,
+    /// Lets a backup delay acknowledgements.
+    pub(crate) ack_hold: Arc<AckHold>,
     /// The memory that the producer tables of all replicas on this node share.
     pub(crate) producer_memory: MemoryPool,
     /// The memory in which a leader caches entries for its followers.

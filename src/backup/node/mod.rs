@@ -13,6 +13,7 @@ use crate::actors::handle::PartitionHandle;
 use crate::actors::log::Work;
 use crate::actors::log::history::{RetentionHoldCounter, RetentionHoldGuard};
 use crate::log::disk::Disk;
+use crate::partition::ack_hold::AckHold;
 use crate::replicas::partition::SharedReplicaDeps;
 use crate::replicas::topics::NodeTopicService;
 use crate::transactions::coordinator::LocalTransactionCoordinators;
@@ -38,6 +39,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 /// The maximum time that a backup step waits for confirmation by a majority of a Raft group.
@@ -45,6 +47,8 @@ const MAJORITY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum time that a backup step waits for this node to save a file or measure its free space. A backup is valid
 /// without either, so one node's stalled disk must not fail it.
 const DISK_TIMEOUT: Duration = Duration::from_secs(3);
+/// The maximum time for which a backup may delay acknowledgements.
+const ACK_DELAY_MAX: Duration = Duration::from_secs(2);
 /// The approximate size of one read response.
 const READ_BYTES: usize = 1 << 20;
 /// The time for which a backup still counts as running after its last read, because the backup command may still be
@@ -59,6 +63,7 @@ struct BackupRequestHandlerInner {
     topics: NodeTopicService,
     transactions: LocalTransactionCoordinators,
     holds: RetentionHoldCounter,
+    ack_hold: Arc<AckHold>,
     last: Arc<LastBackupTimeFile>,
     cut_history: BackupCutHistory,
     save_slot: DiskCallSlot,
@@ -80,7 +85,7 @@ impl fmt::Debug for BackupRequestHandler {
 
 impl BackupRequestHandler {
     pub fn new(
-        SharedReplicaDeps { settings, disk, history, .. }: &SharedReplicaDeps,
+        SharedReplicaDeps { settings, disk, history, ack_hold, .. }: &SharedReplicaDeps,
         topics: NodeTopicService,
         transactions: LocalTransactionCoordinators,
         last: Arc<LastBackupTimeFile>,
@@ -90,6 +95,7 @@ impl BackupRequestHandler {
             topics,
             transactions,
             holds: history.backup_holds.clone(),
+            ack_hold: Arc::clone(ack_hold),
             last,
             cut_history: BackupCutHistory::default(),
             save_slot: DiskCallSlot::default(),
@@ -299,6 +305,7 @@ impl BackupApi for BackupRequestHandler {
             node: self.clone(),
             _records: self.0.holds.acquire(),
             pause: None,
+            ack_release: None,
             free_bytes_min: None,
         })
     }
@@ -319,6 +326,8 @@ struct NodeBackupSession {
     node: BackupRequestHandler,
     _records: RetentionHoldGuard,
     pause: Option<CommitPauseGuard>,
+    /// Ends the delay of acknowledgements, when it is used or dropped. It is closed once the delay has expired.
+    ack_release: Option<oneshot::Sender<()>>,
     /// The free disk space below which the hold ends. The first check sets it.
     free_bytes_min: Option<u64>,
 }
@@ -342,6 +351,19 @@ impl NodeBackupSession {
         )))
     }
 
+    #[allow(clippy::disallowed_methods, reason = "only ends one delay, in two seconds at most")]
+    fn delay_acks(&mut self) {
+        let guard = self.node.0.ack_hold.begin();
+        let (release, mut released) = oneshot::channel();
+        tokio::spawn(async move {
+            let _ = timeout_at(Instant::now() + ACK_DELAY_MAX, &mut released).await;
+            // An open channel must prove that nothing has been acknowledged.
+            drop(released);
+            drop(guard);
+        });
+        self.ack_release = Some(release);
+    }
+
     /// Performs one step of choosing a backup's end offsets, such as pausing transaction commits. After an error, the
     /// backup command must start again from the first step.
     async fn run_cut_step(
@@ -363,6 +385,11 @@ impl NodeBackupSession {
                     join(self.node.cuts(&request.topics), stuck).await;
             }
             pb::HoldStep::Ends => response.cuts = self.node.cuts(&request.topics).await,
+            pb::HoldStep::Check if request.delays_acks == Some(true) => self.delay_acks(),
+            pb::HoldStep::Check if request.delays_acks == Some(false) => {
+                let released = self.ack_release.take().and_then(|release| release.send(()).ok());
+                released.ok_or("the cut took longer than acknowledgements wait: two seconds")?;
+            }
             pb::HoldStep::Check if request.cut_id != 0 => {
                 response.noted_cuts = Some(self.node.record_cut(request.cut_id).await);
             }
@@ -394,6 +421,8 @@ impl BackupRetentionGuard for NodeBackupSession {
             }
             let mut skip_reason = None;
             match step {
+                // Measuring the disk can take seconds, for which producers must not wait.
+                pb::HoldStep::Check if request.delays_acks.is_some() => {}
                 pb::HoldStep::Check => skip_reason = self.check_disk().await?,
                 pb::HoldStep::Finish => {
                     self.node.finish(Timestamp(request.taken_ms), request.location).await;

@@ -130,6 +130,7 @@ impl NodeStartupDeps {
                 self.settings.log.retention_age,
                 self.settings.log.retention_bytes.map(|size| size.bytes()),
             ),
+            topics: Some(Topics::new(topics.clone())),
             end_offsets: Arc::clone(&groups.end_offsets),
             directory: self.start_directory(topics),
             schemas: self.start_schema_registry(topics),

@@ -319,6 +319,7 @@ impl NodeStartupDeps {
                 .then(|| Arc::new(SharedObjectStoreHandle::new(&memory))),
             suspect_files: Arc::default(),
             rollback: Arc::default(),
+            ack_hold: Arc::default(),
             groups: Arc::<Groups>::default(),
             leadership,
             peer_sender: Arc::clone(&peers) as Arc<dyn PeerPost>,

@@ -75,7 +75,7 @@ fn the_commands_need_permission_leave_a_trace_and_name_what_is_damaged() {
 }
 
 #[test]
-fn a_directory_without_backups_is_reported_or_rejected() {
+fn a_directory_without_backups_is_rejected_on_request() {
     let cluster = Cluster::start(1);
     let mount_point = tempfile::tempdir().unwrap();
     let directory = mount_point.path().join("backups");
@@ -84,8 +84,7 @@ fn a_directory_without_backups_is_reported_or_rejected() {
     let strict = [plain.clone(), vec!["--require-existing"]].concat();
     assert_eq!(backup(&strict).0, Some(74));
     assert!(!directory.exists());
-    let (code, _, errors) = backup(&plain);
-    assert!(code == Some(0) && errors.contains("mounted"), "{errors}");
+    assert_eq!(backup(&plain).0, Some(0));
     let (code, _, errors) = backup(&strict);
     assert!(code == Some(0) && !errors.contains("mounted"), "{errors}");
 }

@@ -37,7 +37,7 @@ fn try_create(node: &TestNode, replication_factor: u32, text: &str) -> Result<()
 pub fn alter(node: &TestNode, text: &str) -> Result<(), String> {
     let name = TOPIC.into();
     let settings = settings(text);
-    let request = pb::AlterTopicRequest { name, settings, ..Default::default() };
+    let request = pb::AlterTopicRequest { name, settings, force: true, ..Default::default() };
     block_on(admin(node).alter_topic(request)).map(drop).map_err(|error| error.to_string())
 }
 

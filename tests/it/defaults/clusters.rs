@@ -64,8 +64,8 @@ fn a_copy_of_a_node_leaves_the_store_alone() {
         Binary::start_as(data, &mut command)
     };
     let token = || {
-        let cluster = std::fs::read_dir(&store).unwrap().flatten().find(|it| it.path().is_dir())?;
-        std::fs::read(cluster.path().join("token-1")).ok()
+        let mut cluster = std::fs::read_dir(&store).unwrap().flatten();
+        cluster.find_map(|it| std::fs::read(it.path().join("token-1")).ok())
     };
     let original = start(&data);
     until("the store has a token", || token().is_some());
@@ -147,4 +147,18 @@ fn a_late_deletion_spares_a_newer_topic_of_the_same_name() {
     }
     duramen::testing::block_on(control.change(Command::DeleteTopicById { name, id })).unwrap_err();
     assert_eq!(records(&address, "orders").len(), 1);
+}
+
+#[test]
+fn a_node_stops_voting_once_a_newer_copy_of_its_directory_has_spoken() {
+    use duramen_metadata::cluster::DirectoryToken;
+    use duramen_metadata::cluster::options::OptionChange;
+    let cluster = Cluster::start(3);
+    let stale = cluster.node(3);
+    let node = stale.cluster().control.node().unwrap();
+    let newer = OptionChange::DirectoryToken(node, DirectoryToken { count: 1_000, nonce: 7 });
+    duramen::testing::block_on(cluster.node(1).cluster().control.change_option(None, newer))
+        .unwrap();
+    until("the node records it", || stale.data_dir().join("ROLLED_BACK").exists());
+    at(&cluster.node(1).rpc_addr(), "produce log one");
 }

@@ -83,7 +83,7 @@ fn a_change_that_deletes_records_needs_a_yes() {
     for change in ["retention_age=7s", "retention_bytes=1KiB", "cleanup=compact"] {
         let big = "x".repeat(2000);
         at(&address, &format!("produce orders -k bob {big}"));
-        let told = ends(65, &format!("topic alter orders --set {change} --addr {address}"));
+        let told = ends(64, &format!("topic alter orders --set {change} --addr {address}"));
         assert!(told.contains("deletes records of orders") && told.contains("--yes"), "{told}");
     }
     assert!(at(&address, "topic describe orders").contains("7d"));

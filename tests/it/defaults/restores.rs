@@ -16,7 +16,7 @@ fn position(node: &str, group: &str) -> (u64, u64) {
     until_ok("the lag is known", || {
         let shown = at(&node, &format!("group describe {group} --json"));
         let shown: Value = serde_json::from_str(&shown).unwrap();
-        let committed = shown["partitions"][0]["committed"].as_u64();
+        let committed = shown["partitions"][0]["position"].as_u64();
         committed.zip(shown["lag"].as_u64()).ok_or_else(|| shown.to_string())
     })
 }
@@ -145,4 +145,37 @@ fn a_move_from_kafka_is_final_and_complete_and_keeps_its_schema_ids() {
         run(&["schema", "add", "new-value", "-", "--json", "--addr", &address], b"\"long\"");
     let added: Value = serde_json::from_slice(&added.stdout).unwrap();
     assert_eq!(added["id"], 1_000_001);
+}
+
+#[test]
+fn a_backup_never_has_progress_without_its_data() {
+    let directory = tempfile::tempdir().unwrap();
+    let url = directory.path().display();
+    let cluster = duramen::testing::Cluster::start(3);
+    let address = cluster.node(1).rpc_addr();
+    at(&address, "topic create chain --partitions 6");
+    // Each record is written after the previous one is acknowledged, so a backup must hold a prefix of them.
+    let writer = duramen::testing::runtime().spawn(async move {
+        let mut log = crate::harness::client_at(address).await;
+        for partition in (0..6).cycle() {
+            let mut request = crate::harness::one_record("x");
+            (request.topic, request.partition) = ("chain".into(), Some(partition));
+            if log.produce_once(request).await.is_err() {
+                return;
+            }
+        }
+    });
+    let store = duramen_store::Location::parse(&url.to_string()).unwrap();
+    let store = duramen_store::Store::open(&store, &Default::default()).unwrap();
+    for _ in 0..10 {
+        at(&address, &format!("backup create {url}"));
+        let store = store.clone();
+        let newest =
+            duramen::testing::block_on(async move { duramen::backup::open(&store, None).await });
+        let chain =
+            newest.unwrap().of_topic(&duramen_model::TopicName::new("chain").unwrap()).unwrap();
+        let ends: Vec<_> = chain.partitions.iter().map(|partition| partition.end.0).collect();
+        assert!(ends.is_sorted_by(|one, next| one >= next) && ends[0] <= ends[5] + 1, "{ends:?}");
+    }
+    writer.abort();
 }

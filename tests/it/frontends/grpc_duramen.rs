@@ -58,7 +58,9 @@ async fn a_stream_goes_on_behind_a_refused_request_and_every_answer_has_its_corr
     let unknown = errors[1].unwrap();
     assert_eq!(unknown.code, Code::NotFound as i32);
     assert!(unknown.message.contains("there are \"log\""), "{}", unknown.message);
-    assert!(errors[2].is_none() && rest[2].base_offset == 2);
+    assert!(
+        errors[2].is_some_and(|later| later.definite && later.message.contains("8 MiB are free"))
+    );
 }
 
 #[tokio::test]

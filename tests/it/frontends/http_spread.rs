@@ -35,7 +35,7 @@ fn of_parts(answer: &Value, field: &str) -> Value {
 }
 
 #[tokio::test]
-async fn keys_choose_the_partition_only_when_the_request_says_so() {
+async fn keys_choose_the_partition_unless_the_request_names_one() {
     let (server, partitions, [_, one, two]) = start().await;
     let body = records(&[&two, &one, &two]);
     let answer = server.send("POST", BY_KEY, &body).await;
@@ -44,7 +44,8 @@ async fn keys_choose_the_partition_only_when_the_request_says_so() {
     assert_eq!(of_parts(&answer.json(), "records"), json!([[1], [0, 2]]));
     assert_eq!(of_parts(&answer.json(), "count"), json!([1, 2]));
     server.send("POST", "/v1/topics/orders/records", &body).await;
-    assert_eq!(partitions.map(|one| one.values().concat()), ["012", "1", "02"]);
+    server.send("POST", "/v1/topics/orders/records?partition=0", &body).await;
+    assert_eq!(partitions.map(|one| one.values().concat()), ["012", "11", "0202"]);
 }
 
 #[tokio::test]

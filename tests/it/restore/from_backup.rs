@@ -30,7 +30,7 @@ fn all_kinds_of_topic_are_restored_and_survive_the_first_node() {
     let status: Value = serde_json::from_str(&ask(old.node(1), "cluster status")).unwrap();
     assert!(status["backup_age_ms"].is_u64(), "{status}");
     drop(old);
-    let new = restored(backup.path(), "");
+    let new = restored(backup.path(), "--reuse-offsets");
     assert!(ask(new.node(1), "quota list").contains(r#""write_bytes_per_second":1000"#));
     // Kafka's consumers reach the end behind the dropped transactions, and accept the leader's epoch.
     let log = new.node(1).log();
@@ -44,7 +44,7 @@ fn all_kinds_of_topic_are_restored_and_survive_the_first_node() {
 }
 
 #[test]
-fn among_backups_of_several_clusters_the_newest_is_taken_and_the_others_are_named() {
+fn among_backups_of_several_clusters_the_user_chooses() {
     let root = tempfile::tempdir().unwrap();
     let url = root.path().join("backups").display().to_string();
     let back_up = |cluster: &Cluster| {
@@ -61,9 +61,13 @@ fn among_backups_of_several_clusters_the_newest_is_taken_and_the_others_are_name
     };
     let (code, text) = restore("--json", "a");
     let says = |parts: [&str; 2]| text.lines().any(|line| parts.iter().all(|it| line.contains(it)));
-    assert!(code == 0 && text.contains(&format!(r#""backup":"{newest}""#)), "{text}");
-    assert!(says([&newest, "with 0 records"]) && !text.contains(&older), "{text}");
-    assert!(says([&format!("--backup {wanted}"), "with 3 records"]), "{text}");
+    let id_of =
+        |cluster: &Cluster| cluster.node(1).cluster().control.catalogue().cluster_id.clone();
+    assert!(code == 64 && !text.contains(&older), "{text}");
+    assert!(
+        says([&id_of(&empty), "with 0 records"]) && says([&id_of(&real), "with 3 records"]),
+        "{text}"
+    );
     let (code, text) = restore(&format!("--backup {wanted}"), "b");
     assert!(code == 0 && !text.contains("note"), "{text}");
     let cluster_id = real.node(1).cluster().control.catalogue().cluster_id.clone();

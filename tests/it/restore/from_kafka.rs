@@ -18,7 +18,7 @@ fn a_second_run_adds_what_is_new_and_the_restore_has_offsets_and_positions() {
     ask(node, "topic create _schemas --replication-factor 1");
     ends(&create, 0, "--final");
     let notes = typed(&format!(
-        "restore {url} --data-dir {}",
+        "restore {url} --rehearsal --data-dir {}",
         directory.path().join("rehearsal").display()
     ))
     .1;

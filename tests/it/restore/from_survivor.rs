@@ -99,9 +99,8 @@ fn each_partition_and_the_catalogue_come_from_the_best_survivor() {
     assert!(ask(new.node(1), "acl list").contains("alice"));
 
     let skipping = cluster_from(|new| {
-        assert!(recover(&stale, new, "").1.contains("--skip-lost-offsets"));
-        let (code, text) = recover(&stale, new, "--yes --skip-lost-offsets");
-        assert!(code == 0 && !text.contains("--skip-lost-offsets"), "{text}");
+        let (code, text) = recover(&stale, new, "--yes");
+        assert!(code == 0 && text.contains("new records start at offset"), "{text}");
     });
     ask(skipping.node(1), "produce orders c");
     let unread = ask(skipping.node(1), "consume orders --group billing --format %o%v");

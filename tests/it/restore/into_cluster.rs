@@ -39,9 +39,10 @@ fn deleted_topics_come_back_with_offsets_settings_and_positions_on_a_majority() 
         64,
         &format!("--backup {name}"),
     );
-    let restore = format!("restore {url} --backup {name} --into-cluster");
-    ends(node, &format!("{restore} --all-topics"), 0, "--no-retention: orders");
-    ends(node, &format!("{restore} --all-topics"), 65, "has orders, ticks, users");
+    let restore = format!("restore {url} --backup {name} --into-cluster --reuse-offsets");
+    ends(node, &format!("{restore} --all-topics"), 64, "the internal topic mail is left out");
+    ends(node, &format!("{restore} --all-topics --force"), 0, "--no-retention: orders");
+    ends(node, &format!("{restore} --all-topics --force"), 65, "has orders, ticks, users");
     ends(node, &format!("{restore} --topic log --as old-log"), 0, "log is restored as old-log");
     cluster.until_healthy();
     cluster.crash(1);
@@ -135,7 +136,12 @@ fn a_table_and_a_share_group_go_on_in_the_restored_topic() {
         if text.contains("version") { Ok(()) } else { Err(text) }
     });
     assert!(ask(node, "get prices tea").contains('3'));
-    ends(node, &format!("restore {url} --into-cluster --topic log --as jobs"), 0, "groups 1");
+    ends(
+        node,
+        &format!("restore {url} --into-cluster --topic log --as jobs --positions"),
+        0,
+        "groups 1",
+    );
     ends(node, "group describe work", 0, "jobs");
     ends(
         node,
@@ -152,7 +158,7 @@ fn a_share_group_brings_its_settings_unless_the_cluster_knows_it() {
     let url = directory.path().display();
     let _holder = kafka_shares::fill(&old);
     ask(&old, &format!("backup create {url}"));
-    let restore = format!("restore {url} --into-cluster --topic log --as jobs");
+    let restore = format!("restore {url} --into-cluster --topic log --as jobs --positions");
     let new = TestNode::start();
     ends(&new, &restore, 0, "groups 1");
     assert_eq!(kafka_shares::setting(&new, "share.auto.offset.reset"), "earliest");
@@ -164,11 +170,11 @@ fn a_share_group_brings_its_settings_unless_the_cluster_knows_it() {
 
     let taken = TestNode::start();
     ask(&taken, "group reset work --topic log --to 0");
-    ends(&taken, &restore, 0, "the other has it here");
+    ends(&taken, &restore, 1, "the other has it here");
 }
 
 #[test]
-fn a_renamed_copy_with_committed_offsets_causes_a_warning() {
+fn a_renamed_copy_gets_no_committed_offsets() {
     let cluster = Cluster::start(1);
     let node = cluster.node(1);
     let directory = tempfile::tempdir().unwrap();
@@ -177,5 +183,5 @@ fn a_renamed_copy_with_committed_offsets_causes_a_warning() {
     ask(node, "consume log --group billing");
     ask(node, &format!("backup create {url}"));
     let restore = format!("restore {url} --into-cluster --topic log --as copy");
-    ends(node, &restore, 0, "counts towards their lag");
+    ends(node, &restore, 0, "groups 0");
 }

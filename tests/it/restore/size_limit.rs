@@ -20,7 +20,7 @@ fn source() -> Cluster {
     let cluster = Cluster::start(1);
     ask(cluster.node(1), "topic create readings");
     produce(cluster.node(1), "readings", RECORDS);
-    ask(cluster.node(1), "topic alter readings --set retention_bytes=100KiB");
+    ask(cluster.node(1), "topic alter readings --yes --set retention_bytes=100KiB");
     cluster
 }
 
@@ -61,7 +61,7 @@ fn explain_says_how_to_free_the_last_restored_file() {
     });
     let node = new.node(1);
     assert_kept_by_retention(node, "readings");
-    let advice = "topic alter readings --set retention_age=1s";
+    let advice = "topic alter readings --yes --set retention_age=1s";
     node.until(advice, |node| {
         typed(&format!("explain partition readings/0 --addr {}", node.rpc_addr()))
             .1

@@ -60,7 +60,7 @@ fn an_upload_on_a_hung_thread_is_repeated_by_the_next_generation_and_stored_once
             let kinds = node.recorder(TIERING).reading().kinds;
             kinds.iter().any(|kind| Duration::from_nanos(kind.slowest_ns) >= hang)
         });
-        let stored_bytes: u64 = objects(&store).iter().map(|(_, object)| object.bytes).sum();
+        let stored_bytes: u64 = block_on(store.list("")).unwrap().iter().map(|it| it.bytes).sum();
         assert_eq!(faults.bytes_written(), stored_bytes);
         assert_eq!(restarted_actors(&node), [TIERING]);
     });

@@ -51,7 +51,7 @@ fn an_open_segment_beyond_retention_bytes_stays_and_the_commands_say_how_to_free
     set(&node, "").unwrap();
     append(&node, 0..12);
     let limits = "--set retention_bytes=128KiB --set local_retention_bytes=64KiB";
-    let said = typed(&node, &format!("topic alter t {limits}"));
+    let said = typed(&node, &format!("topic alter t --yes {limits}"));
     let advice = "t --set segment_age_max=1s";
     assert!(said.contains("stays until it is full") && said.contains(advice), "{said}");
     until_explained(&node, "until it is closed, at 256.0 MiB");

@@ -45,7 +45,12 @@ fn set(node: &TestNode, text: &str) -> Result<(), String> {
     let address = node.rpc_addr().to_string();
     let mut admin = block_on(Client::connect(&address, ClientOptions::default())).unwrap().admin();
     let outcome = if node.cluster().control.catalogue().topics.contains_key(TOPIC) {
-        block_on(admin.alter_topic(pb::AlterTopicRequest { name, settings, ..Default::default() }))
+        block_on(admin.alter_topic(pb::AlterTopicRequest {
+            name,
+            settings,
+            force: true,
+            ..Default::default()
+        }))
     } else {
         let request =
             pb::CreateTopicRequest { name, partitions: 1, replication_factor: 3, settings };

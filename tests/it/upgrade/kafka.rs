@@ -79,7 +79,10 @@ fn opens_whole_and_loses_nothing(nodes: &[Binary], fixture: &Path) {
     let format = || std::fs::read_to_string(fixture.join("n0/VERSION")).unwrap();
     assert_eq!(format(), "2\n", "the node can still go back");
     let finished = String::from_utf8(ask(node, &["cluster", "finish-upgrade", "--table"])).unwrap();
-    assert!(finished.contains("duramen topic alter state --set cleanup=compact"), "{finished}");
+    assert!(
+        finished.contains("duramen topic alter state --yes --set cleanup=compact"),
+        "{finished}"
+    );
     until("older versions cannot open the directory", || format() == "5\n");
     write_back(admin, &topics);
     admin.alter("state", SET, mirrored).unwrap();
@@ -110,7 +113,7 @@ fn opens_whole_and_loses_nothing(nodes: &[Binary], fixture: &Path) {
     }
     let alter = ["topic", "alter", "windows", "--set", "retention_age=1s", "--addr", &node.rpc];
     let warned = String::from_utf8(run(&alter, b"").stderr).unwrap();
-    assert!(warned.contains("duramen topic alter windows --set cleanup=compact"), "{warned}");
+    assert!(warned.contains("duramen topic alter windows --yes --set cleanup=compact"), "{warned}");
 }
 
 #[test]

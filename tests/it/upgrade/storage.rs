@@ -116,7 +116,8 @@ pub(super) fn restore_backup(fixture: &Path) -> Binary {
     let backup = backup.to_str().unwrap();
     let directory = new.to_str().unwrap();
     // The fixtures had access control off, but the older ones cannot prove that.
-    let restore = ["restore", backup, "--data-dir", directory, "--no-access-control"];
+    let restore =
+        ["restore", backup, "--data-dir", directory, "--no-access-control", "--reuse-offsets"];
     for line in [&["backup", "verify", backup][..], &restore] {
         let output = run(line, b"");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

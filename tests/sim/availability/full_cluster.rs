@@ -160,6 +160,7 @@ impl Remedy {
                     settings: Some(pb::TopicSettings {
                         values: [(key.into(), value.into())].into(),
                     }),
+                    force: true,
                     ..Default::default()
                 };
                 let alter = async |mut admin: Admin| admin.alter_topic(request.clone()).await;

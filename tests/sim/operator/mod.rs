@@ -9,6 +9,7 @@ pub mod maintenance;
 pub mod moves;
 pub mod nodes;
 pub mod tracked_topic;
+pub mod wrong_disks;
 
 pub use actions::Action;
 

@@ -4,7 +4,7 @@
 use super::{Kind, MEMBERS, Step, Workload};
 use crate::cluster::{self, Cluster};
 use crate::node::Port;
-use crate::operator::nodes;
+use crate::operator::{nodes, wrong_disks};
 use crate::plan::{pick, up_to};
 use crate::story;
 use duramen::testing::Chance;
@@ -17,7 +17,7 @@ pub const KIND: Kind = Kind {
     name: MEMBERS,
     fits: |_| true,
     needs_fixed_members: false,
-    counters: &[JOINS, FAILED_JOINS, LEAVES, REPLACEMENTS],
+    counters: &[JOINS, FAILED_JOINS, LEAVES, REPLACEMENTS, wrong_disks::STOPPED],
     create: |cluster, mut chance| {
         Box::new(Members { cluster, seed: chance.next_u64(), is_done: Cell::new(false) })
     },
@@ -50,7 +50,7 @@ impl Workload for Members {
                 let node = pick(chance, &nodes);
                 match chance.below(4) {
                     0 if nodes.len() >= 2 => self.leave(node).await,
-                    1 if nodes.len() >= 3 => self.replace(node).await,
+                    1 if nodes.len() >= 3 => self.replace(node, chance).await,
                     2 => self.fail_to_join().await,
                     _ => self.join().await,
                 }
@@ -115,9 +115,13 @@ impl Members {
     }
 
     /// A disk is lost only while each group has three voters: the cluster promises to survive no more.
-    async fn replace(&self, node: usize) {
-        self.cluster.until_whole().await;
-        self.cluster.retire(node);
+    async fn replace(&self, node: usize, chance: &mut Chance) {
+        if chance.below(4) == 0 {
+            self.cluster.until_whole().await;
+            self.cluster.retire(node);
+        } else {
+            wrong_disks::start_in_place_of(&self.cluster, node, chance).await;
+        }
         self.join().await;
         let request =
             pb::ReplaceNodeRequest { dead: format!("n{node}"), replacement: String::new() };

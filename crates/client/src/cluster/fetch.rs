@@ -83,9 +83,13 @@ impl ClusterChunks {
     ) -> Result<Self, ClientError> {
         let mut opened = Self { selection, ..Self::new(cluster, target, options, retry_timeout) };
         if needs_leader && !options.follow && opened.may_be_stale() {
-            let located = opened.locate_as(Position::End, Consistency::Linearizable).await?;
-            let address = opened.cluster.routes().leader(target).unwrap_or_default();
-            opened.required_end = Some(ReplicaEnd::new(&address, located));
+            opened.required_end = loop {
+                match opened.confirmed_end().await {
+                    Ok(end) => break Some(end),
+                    Err(error) => opened.on_failure(error).await?,
+                }
+            };
+            opened.failed_attempts = 0;
         }
         opened.locate().await?;
         if opened.options.follow {
@@ -221,6 +225,20 @@ impl ClusterChunks {
         let (address, located) = response?;
         self.required_end = self.may_be_stale().then(|| ReplicaEnd::new(&address, located));
         Some(located)
+    }
+
+    /// Returns the end of the readable records at a replica that has caught up with the partition's leader.
+    async fn confirmed_end(&mut self) -> Result<ReplicaEnd, ClientError> {
+        let mut client = self.replica_with_all_records().await?;
+        let address = client.address().to_owned();
+        let confirming = fetch::confirm_complete(&mut client, &self.target);
+        let confirmed = match tokio::time::timeout(OPEN_TIMEOUT, confirming).await {
+            Ok(confirmed) => confirmed,
+            Err(_) => Err(self.no_response_error(client.clone(), Consistency::Linearizable).await),
+        };
+        self.record_node_outcome(&address, confirmed)?;
+        let located = self.request_offset_at(client, Position::End, Consistency::Committed).await?;
+        Ok(ReplicaEnd::new(&address, located))
     }
 
     /// Resolves a start position to an offset on any reachable replica.

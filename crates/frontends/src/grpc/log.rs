@@ -17,7 +17,8 @@ use crate::route::{AppendPayload, PartitionRouter};
 use duramen_api::confirm::catch_up_if_unknown;
 use duramen_api::current_topic::partition_by_id;
 use duramen_api::partition::{
-    Ack, Partition, PartitionApi, PartitionStatus, PendingAck, ProduceError, ReplicaProgress,
+    Ack, Isolation, Partition, PartitionApi, PartitionStatus, PendingAck, ProduceError,
+    ReplicaProgress,
 };
 use duramen_api::readiness::NodeInfo;
 use duramen_api::tiering::TieringStatus;
@@ -62,8 +63,16 @@ impl DuramenLogService {
             }
             Ok(pb::Consistency::Linearizable) => {
                 let time = self.wait_max;
+                let isolation =
+                    if request.uncommitted { Isolation::Everything } else { Isolation::Committed };
                 route
-                    .linearizable(&request.topic, request.partition, permissions.auth(), time)
+                    .linearizable(
+                        &request.topic,
+                        request.partition,
+                        permissions.auth(),
+                        time,
+                        isolation,
+                    )
                     .await?
             }
             Err(_) => {

@@ -15,7 +15,9 @@ use axum::extract::rejection::QueryRejection;
 use axum::extract::{Extension, Path, Query, State};
 use axum::response::{IntoResponse, Response};
 use duramen_api::confirm::catch_up_if_unknown;
-use duramen_api::partition::{Ack, Page, Partition, PartitionApi, ProduceError, until_stable};
+use duramen_api::partition::{
+    Ack, Isolation, Page, Partition, PartitionApi, ProduceError, until_stable,
+};
 use duramen_metadata::access::Action;
 use duramen_model::{Offset, Timestamp};
 use duramen_observe::Call;
@@ -230,7 +232,13 @@ pub async fn read(
         }
         Some("linearizable") => {
             app.route
-                .linearizable(&topic, requested_partition, &auth, limits.request_deadline)
+                .linearizable(
+                    &topic,
+                    requested_partition,
+                    &auth,
+                    limits.request_deadline,
+                    Isolation::Committed,
+                )
                 .await?
         }
         Some(_) => {

@@ -3,6 +3,7 @@
 //! The options are stored with the [`Users`](super::Users), and [`ControllerRecord`] extends the kinds of record
 //! in the controller's log.
 
+use super::DirectoryToken;
 use super::access::OnBehalf;
 use super::catalogue::Catalogue;
 use super::command::Rejection;
@@ -12,7 +13,9 @@ use super::recovery::{Recoveries, RecoveryStep};
 use super::revocations::{RevocationList, Revocations};
 use bytes::Bytes;
 use duramen_model::Feature;
+use duramen_model::NodeId;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 use duramen_model::{GroupId, Offset, TopicId};
 use std::collections::BTreeSet;
@@ -31,6 +34,9 @@ pub struct ClusterOptions {
     pub recoveries: Recoveries,
     #[serde(default, skip_serializing_if = "Revocations::is_empty")]
     pub revocations: Revocations,
+    /// The newest token of each node's data directory.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub directory_tokens: BTreeMap<NodeId, DirectoryToken>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -43,6 +49,8 @@ pub enum OptionChange {
     Recovery(RecoveryStep),
     /// Stores a certificate revocation list, unless a newer one of its CA is stored.
     Revocation(RevocationList),
+    /// Stores the token of a node's data directory, unless one with the same or a higher count is stored.
+    DirectoryToken(NodeId, DirectoryToken),
     /// Records the offsets that a partition of a restored topic skips, which do not count as lag.
     RestoredGap {
         topic: TopicId,
@@ -96,6 +104,13 @@ impl ClusterOptions {
                 return Ok(std::mem::replace(&mut self.copy_bytes_per_second, *rate) != *rate);
             }
             OptionChange::Revocation(list) => return self.revocations.add(list),
+            OptionChange::DirectoryToken(node, token) => {
+                catalogue.expect_node(*node)?;
+                let stored = self.directory_tokens.entry(*node).or_default();
+                if token.count > stored.count {
+                    *stored = *token;
+                }
+            }
             OptionChange::RestoredGap { topic, partition, gap } => {
                 let gaps = &mut self.recoveries.inherited_gaps;
                 gaps.insert(GroupId::partition_of(*topic, *partition).raw(), vec![gap.clone()]);
@@ -127,6 +142,7 @@ impl OptionChange {
             Self::Placement(_) => {
                 catalogue.check_stores("moves and maintenance", Feature::PlacementOverrides)
             }
+            Self::DirectoryToken(..) => catalogue.check_stores("a token", Feature::DirectoryTokens),
             Self::RestoredGap { .. } => catalogue.check_stores("a gap", Feature::RestoredGaps),
             Self::Recovery(_) => Recoveries::check_protocol(catalogue),
             Self::Revocation(_) => {
@@ -146,6 +162,7 @@ impl OptionChange {
                 let name = catalogue.name_of(GroupId::partition_of(*topic, *partition));
                 format!("restore {name}: continue at offset {}", gap.end)
             }
+            Self::DirectoryToken(node, _) => format!("token of {}", catalogue.node_name(*node)),
             Self::Revocation(list) => format!("revocation list of {}", list.authority),
         }
     }

@@ -8,6 +8,7 @@ use super::messages::{KeyWritePrecondition, ProposalBody, ProposalPermit, Propos
 use super::traces::{AppendTraceSpan, ProposalTracer, QueuedProposalSpan};
 use crate::log::batch::{BatchBuilder, BatchFacts, ProducerBatch, ValidBatches};
 use crate::log::{EntryPayload, Placed};
+use crate::partition::ack_hold::AckHold;
 use crate::partition::gather::{FlushBatchingPolicy, FlushDecision};
 use crate::partition::published::TopicAppendSettings;
 use crate::partition::sequences::{
@@ -436,6 +437,7 @@ impl ProposalQueue {
         &mut self,
         placed: Placed,
         durability: Durability,
+        hold: &AckHold,
     ) -> ProposalOutcomes {
         let Some(entry) = self.in_flight.pop_front_if(|entry| entry.index == placed.index) else {
             return ProposalOutcomes::new();
@@ -447,12 +449,15 @@ impl ProposalQueue {
                 self.tracer.committed(appending, base, requester.records);
             }
             outcomes.push((requester.receipt, Answer::Ok));
-            requester.reply.send(Ok(Ack {
-                base_offset: base.plus(u64::from(requester.offset_delta)),
-                records: requester.records,
-                timestamp: requester.timestamp,
-                durability,
-            }));
+            hold.send(
+                requester.reply,
+                Ack {
+                    base_offset: base.plus(u64::from(requester.offset_delta)),
+                    records: requester.records,
+                    timestamp: requester.timestamp,
+                    durability,
+                },
+            );
         }
         outcomes
     }

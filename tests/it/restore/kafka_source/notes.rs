@@ -11,7 +11,7 @@ fn two_replicas_get_a_warning_with_the_command_that_makes_them_three() {
     let migration = Migration::new();
     migration.broker.state().topic("orders").replicas = 2;
     ends(&migration.copy(""), 0, &advice("orders"));
-    ends(&migration.restore_to("node"), 0, &advice("orders"));
+    ends(&format!("{} --rehearsal", migration.restore_to("node")), 0, &advice("orders"));
 
     let cluster = Cluster::start(1);
     let addr = format!("--addr {}", cluster.node(1).rpc_addr());
@@ -42,18 +42,20 @@ fn notes_name_a_topic_as_it_is_called_after_the_restore() {
     migration.broker.state().topic("orders").configs = vec![("retention.ms", "60000")];
     succeeds(&migration.copy(""));
     let cluster = Cluster::start(1);
-    let flags =
-        format!("--into-cluster --topic orders --as moved --addr {}", cluster.node(1).rpc_addr());
+    let flags = format!(
+        "--into-cluster --topic orders --as moved --rehearsal --apply-retention --addr {}",
+        cluster.node(1).rpc_addr()
+    );
     let output = succeeds(&migration.restore(&flags));
     assert!(output.contains("--replication-factor 3`: moved\n"), "{output}");
     assert!(output.contains("--no-retention: moved\n"), "{output}");
 }
 
 #[test]
-fn a_restore_warns_unless_the_last_attempt_was_a_final_copy_that_succeeded() {
+fn a_restore_needs_a_final_copy_and_warns_of_a_later_attempt() {
     let migration = Migration::new();
     succeeds(&migration.copy(""));
-    ends(&migration.restore_to("first"), 0, "is not marked as a final copy");
+    ends(&migration.restore_to("first"), 64, "is not marked as a final copy");
     succeeds(&migration.copy("--final"));
     let output = succeeds(&migration.restore_to("second"));
     assert!(!output.contains("warning"), "{output}");
@@ -66,8 +68,9 @@ fn a_restore_warns_unless_the_last_attempt_was_a_final_copy_that_succeeded() {
 fn a_topic_of_kafka_never_becomes_the_audit_log() {
     let migration = Migration::new();
     migration.broker.state().create("_audit").append(0, &["not a line of the audit log"]);
-    succeeds(&migration.copy(""));
-    let output = succeeds(&migration.restore_to("node"));
+    succeeds(&migration.copy("--final"));
+    ends(&migration.restore_to("node"), 64, "--force");
+    let output = succeeds(&format!("{} --force", migration.restore_to("node")));
     assert!(output.contains("--topic _audit --as NEW"), "{output}");
     assert!(
         output.contains("left out, with the groups' committed offsets in them: _audit\n"),

@@ -86,6 +86,7 @@ impl<'a> AdminClient<'a> {
         let request = pb::AlterTopicRequest {
             name: self.workload.topic.into(),
             settings,
+            force: true,
             ..Default::default()
         };
         let alter = async |mut admin: Admin| admin.alter_topic(request.clone()).await;

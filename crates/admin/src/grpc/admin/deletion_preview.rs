@@ -5,9 +5,10 @@ use duramen_api::end_offsets::TIMES_MAX;
 use duramen_api::groups::TopicPartition;
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::cluster::{Topic, TopicSettings};
-use duramen_model::{Clock, DetailedReason, GroupId, Offset, SystemClock, Timestamp, TopicName};
+use duramen_model::{Clock, DetailedReason, Offset, SystemClock, Timestamp, TopicName};
 use duramen_model::{format_duration, format_size};
 use futures_util::future::join_all;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Records that would expire within this time count as deleted by the change.
@@ -46,7 +47,7 @@ impl AdminService {
         if !after.is_stricter_than(before) {
             return Ok(());
         }
-        let contents = self.contents(name, topic).await;
+        let contents = self.contents(name, topic, after.bytes < before.bytes).await;
         let losses = describe_losses(before, after, &contents, SystemClock::new().wall());
         if losses.is_empty() {
             return Ok(());
@@ -75,7 +76,7 @@ impl AdminService {
     }
 
     /// Describes each partition that is not known to be empty.
-    async fn contents(&self, name: &TopicName, topic: &Topic) -> Vec<Contents> {
+    async fn contents(&self, name: &TopicName, topic: &Topic, with_sizes: bool) -> Vec<Contents> {
         let at = |partition| TopicPartition { topic: name.clone(), partition };
         let all = (0..topic.partitions.len() as u32).map(|partition| (at(partition), None));
         let extents = self.end_offsets.extents(all.collect()).await;
@@ -88,16 +89,20 @@ impl AdminService {
         let queries: Vec<_> = queries.collect();
         let dated = queries.chunks(TIMES_MAX).map(|chunk| self.end_offsets.extents(chunk.to_vec()));
         let dated = join_all(dated).await;
-        let snapshot = self.view.snapshot(&self.view.control.catalogue());
-        let contents = queries.iter().zip(dated.into_iter().flatten()).map(|((at, _), extent)| {
-            let group = GroupId::partition_of(topic.id, at.partition);
-            let bytes = snapshot.partition_bytes(group, &topic.partitions[at.partition as usize]);
-            Contents {
-                oldest: extent.and_then(|it| it.time),
-                // Nodes report only the size of their own files.
-                bytes: bytes.filter(|_| !topic.settings.is_tiered()),
+        // A node knows only the size of its own files, so that of a tiered partition stays unknown.
+        let mut sizes = BTreeMap::<u32, u64>::new();
+        if with_sizes && !topic.settings.is_tiered() {
+            let nodes = self.replica_extents(name, topic).await.into_iter();
+            for replica in nodes.flat_map(|(_, replicas)| replicas.unwrap_or_default()) {
+                let largest = sizes.entry(replica.partition).or_default();
+                *largest = replica.bytes.max(*largest);
             }
-        });
+        }
+        let contents =
+            queries.iter().zip(dated.into_iter().flatten()).map(|((at, _), extent)| Contents {
+                oldest: extent.and_then(|it| it.time),
+                bytes: sizes.get(&at.partition).copied(),
+            });
         contents.collect()
     }
 }
@@ -128,7 +133,7 @@ fn describe_losses(
         };
         let ages = contents.iter().filter_map(|it| it.oldest).map(age_of);
         let expired: Vec<_> = ages.filter(|age| age.saturating_add(SOON) > after.age).collect();
-        let oldest = Duration::from_secs(expired.iter().max().map_or(0, Duration::as_secs));
+        let oldest = Duration::from_secs(expired.iter().max().map_or(0, Duration::as_secs) + 1);
         let [limit, oldest] = [after.age, oldest].map(format_duration);
         add(
             expired.len(),
@@ -137,8 +142,7 @@ fn describe_losses(
         unknown = contents.iter().filter(|it| it.oldest.is_none()).count();
     }
     if after.bytes < before.bytes {
-        // Sizes are reported every few seconds, so a partition that is known to have records may seem smaller.
-        let sizes = contents.iter().filter_map(|it| it.bytes.filter(|bytes| *bytes > 0));
+        let sizes = contents.iter().filter_map(|it| it.bytes);
         let large: Vec<_> = sizes.clone().filter(|bytes| *bytes > after.bytes).collect();
         let [limit, largest] =
             [after.bytes, large.iter().copied().max().unwrap_or(0)].map(format_size);

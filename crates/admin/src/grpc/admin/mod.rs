@@ -14,6 +14,7 @@ mod placement;
 mod quotas;
 mod recoveries;
 mod repair;
+mod replica_extents;
 mod restores;
 mod topics;
 mod upgrade;
@@ -80,6 +81,8 @@ pub struct AdminService {
     pub setting_to_store: SettingNormalizer,
     /// The node's `log.retention_age` and `log.retention_bytes`, which apply unless a topic has its own.
     pub default_retention: (Option<Duration>, Option<u64>),
+    /// This node's replicas, or `None` in tests.
+    pub topics: Option<duramen_api::topics::Topics>,
     /// Looks up partitions' offsets at their leaders.
     pub end_offsets: Arc<dyn EndOffsetsApi>,
     /// The service directory, or `None` if this node does not register services.

@@ -2,18 +2,10 @@
 //! some could otherwise keep keys that others have deleted.
 
 use super::{AdminCaller, AdminService};
-use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::peers::connection_pool::ON_OWN_BEHALF;
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::cluster::{Catalogue, Command, Topic, TopicSettings};
-use duramen_model::{NodeId, Offset, TopicName};
-use futures_util::future::try_join_all;
-use pb::log_client::LogClient;
+use duramen_model::{Offset, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-
-/// The time that a node has to report its start offsets.
-const CALL_MAX: Duration = Duration::from_secs(10);
 
 impl AdminService {
     /// Does nothing unless `changes` turn the topic into a table.
@@ -61,25 +53,18 @@ impl AdminService {
         name: &TopicName,
         topic: &Topic,
     ) -> Result<BTreeMap<u32, Offset>, Refusal> {
-        let replicas = topic.partitions.iter().flat_map(|placement| &placement.replicas);
-        let nodes: BTreeSet<NodeId> = replicas.map(|replica| replica.id.node()).collect();
-        let reports = catalogue.nodes.iter().filter(|(id, _)| nodes.contains(id));
-        let reports = reports.map(|(id, node)| async move {
-            let request = pb::DescribeRequest { topic: name.to_string() };
-            let call = |channel, request| async { LogClient::new(channel).describe(request).await };
-            let described = self.links.call_idempotent(&node.rpc_addr, CALL_MAX, ON_OWN_BEHALF, request, call);
-            described.await.map_err(|error| {
+        let mut starts = BTreeMap::<u32, BTreeSet<Offset>>::new();
+        for (node, replicas) in self.replica_extents(name, topic).await {
+            let replicas = replicas.map_err(|error| {
                 Refusal::unavailable(format!(
                     "{name} can become a table only while all its replicas respond, and {} does not \
-                     ({}): repeat the command when that node is back",
-                    catalogue.node_name(*id),
-                    Refusal::from(error)
+                     ({error}): repeat the command when that node is back",
+                    catalogue.node_name(node)
                 ))
-            })
-        });
-        let mut starts = BTreeMap::<u32, BTreeSet<Offset>>::new();
-        for replica in try_join_all(reports).await?.into_iter().flat_map(|it| it.partitions) {
-            starts.entry(replica.id).or_default().insert(Offset(replica.start_offset));
+            })?;
+            for replica in replicas {
+                starts.entry(replica.partition).or_default().insert(replica.start);
+            }
         }
         let uneven = starts.into_iter().filter(|(_, starts)| starts.len() > 1);
         Ok(uneven.filter_map(|(partition, starts)| Some((partition, *starts.last()?))).collect())

@@ -3304,6 +3304,10 @@ pub struct HoldRequest {
     /// A hash of the backup's URL. The node remembers it with HOLD_STEP_FINISH, and otherwise answers `knows_location`.
     #[prost(fixed64, tag = "9")]
     pub location: u64,
+    /// For HOLD_STEP_CHECK: true makes the node delay acknowledgements, for at most two seconds. False ends that, and fails
+    /// if the delay has ended earlier.
+    #[prost(bool, optional, tag = "10")]
+    pub delays_acks: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HoldResponse {
