@@ -42,8 +42,8 @@ pub enum ResolveTopicError {
     /// The controller did not confirm in time that this node's catalogue is up to date.
     #[error(
         "no majority has confirmed that this node's view of {topic} is current: try again, or use \
-         another node (a read by key also works with --stale, and a read of records without \
-         --consistency linearizable)"
+         another node (`get` and `consume` also work with --stale, and other reads without \
+         linearizable consistency)"
     )]
     Unconfirmed {
         /// The requested name.

@@ -203,7 +203,8 @@ fn backups_under_load_keep_transactions_positions_and_jobs() {
     drop(cluster);
 
     let data_dir = directory.path().join("new");
-    let restored = run(&["restore", &url, "--data-dir", data_dir.to_str().unwrap()], b"");
+    let restored =
+        run(&["restore", &url, "--reuse-offsets", "--data-dir", data_dir.to_str().unwrap()], b"");
     assert!(restored.status.success(), "{restored:?}");
     let node = Binary::start(&data_dir);
     for topic in ["from", "to"] {

@@ -41,7 +41,7 @@ fn one_survivor_of_three_founds_a_cluster_that_outlives_it() {
     assert!(code == 64 && text.contains("orders/1") && text.contains("dropped: 1"), "{text}");
     assert!(!unused.exists());
     let new = cluster_from(|new| {
-        let (code, text) = recover(&survivor, new, "--yes");
+        let (code, text) = recover(&survivor, new, "--yes --reuse-offsets");
         assert_eq!(code, 0, "{text}");
     });
     assert!(files(&survivor) == untouched);

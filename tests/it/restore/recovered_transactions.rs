@@ -85,7 +85,10 @@ fn a_recovered_partition_keeps_a_decided_commit_and_aborts_an_open_transaction()
         cluster.crash(3);
         commit(&cluster, decided, Err(Code::ConcurrentTransactions));
 
-        let report = recover(&cluster, &["n3"]);
+        // The report names a transaction once its coordinator has reached the recovered partition.
+        let report = cluster.until_some("a transaction is reported", |cluster| {
+            Some(recover(cluster, &["n3"])).filter(|report| !report.transactions.is_empty())
+        });
         let named: Vec<_> = report.transactions.iter().map(|it| &*it.transactional_id).collect();
         assert_eq!(named, ["decided"]);
         assert_eq!(report.partitions[0].first_new_offset, Some(5_000 + OFFSET_MARGIN));

@@ -42,7 +42,7 @@ fn a_restored_file_stays_until_newer_records_reach_the_limit() {
     let url = directory.path().display();
     let node = old.node(1);
     ends(&format!("backup create {url} --from-kafka {}", node.kafka_addr()), 0, "");
-    let restore = format!("restore {url} --into-cluster --topic readings --as moved");
+    let restore = format!("restore {url} --into-cluster --topic readings --as moved --rehearsal");
     ends(&format!("{restore} --addr {}", node.rpc_addr()), 0, &format!("moved {NOTE}"));
     assert_kept_by_retention(node, "moved");
     produce(node, "moved", RECORDS * 3 / 4);
@@ -61,7 +61,7 @@ fn explain_says_how_to_free_the_last_restored_file() {
     });
     let node = new.node(1);
     assert_kept_by_retention(node, "readings");
-    let advice = "topic alter readings --yes --set retention_age=1s";
+    let advice = "topic alter readings --set retention_age=1s --yes";
     node.until(advice, |node| {
         typed(&format!("explain partition readings/0 --addr {}", node.rpc_addr()))
             .1

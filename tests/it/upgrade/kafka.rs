@@ -79,10 +79,7 @@ fn opens_whole_and_loses_nothing(nodes: &[Binary], fixture: &Path) {
     let format = || std::fs::read_to_string(fixture.join("n0/VERSION")).unwrap();
     assert_eq!(format(), "2\n", "the node can still go back");
     let finished = String::from_utf8(ask(node, &["cluster", "finish-upgrade", "--table"])).unwrap();
-    assert!(
-        finished.contains("duramen topic alter state --yes --set cleanup=compact"),
-        "{finished}"
-    );
+    assert!(finished.contains("duramen topic alter state --set cleanup=compact"), "{finished}");
     until("older versions cannot open the directory", || format() == "5\n");
     write_back(admin, &topics);
     admin.alter("state", SET, mirrored).unwrap();

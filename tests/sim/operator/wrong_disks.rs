@@ -54,6 +54,7 @@ pub async fn start_in_place_of(cluster: &Cluster, node: usize, chance: &mut Chan
     agreement::ignore(machine);
     set_cut((Machine::TEST.number(), machine), true);
     story::say(format!("n{node} starts from a wrong disk: {kind:?}"));
+    Machine::new(machine).wipe();
     let mut has_stopped = false;
     for _ in 0..ATTEMPTS_MAX {
         has_stopped = attempt(cluster, (node, machine), kind, &copy).await;
@@ -75,7 +76,8 @@ async fn attempt(
     kind: WrongDisk,
     copy: &Files,
 ) -> bool {
-    let data = data_of(machine);
+    let data = Machine::new(machine).directory().join("data");
+    let has = |name: &str| unobserved(|| real_data_of(machine).join(name).exists());
     let start = |joins: bool, is_hidden: bool| -> Process {
         cluster.start_stranger(machine, |settings| {
             settings.node.name = Some(format!("n{node}"));
@@ -90,7 +92,7 @@ async fn attempt(
     };
     if kind == WrongDisk::Foreign {
         start(false, true);
-        until(ATTEMPT_MAX, || unobserved(|| data.join("CLUSTER").exists())).await;
+        until(ATTEMPT_MAX, || has("CLUSTER")).await;
         Machine::new(machine).kill();
     }
     let is_written = copy.iter().all(|(path, bytes)| {
@@ -107,9 +109,7 @@ async fn attempt(
         WrongDisk::Empty | WrongDisk::Foreign => {
             process.state().exit_reason.as_ref().is_some_and(|it| it.contains("another cluster"))
         }
-        WrongDisk::RolledBack | WrongDisk::Cloned => {
-            unobserved(|| data.join("ROLLED_BACK").exists())
-        }
+        WrongDisk::RolledBack | WrongDisk::Cloned => has("ROLLED_BACK"),
     })
     .await
 }
@@ -117,7 +117,7 @@ async fn attempt(
 /// Copies a running node's files, and returns them once the cluster has a newer token of that node.
 async fn outdated_copy(cluster: &Cluster, node: usize) -> Files {
     cluster.until_whole().await;
-    let data = data_of(node);
+    let data = real_data_of(node);
     let mut copy = Files::new();
     unobserved(|| read_below(&data, &data, &mut copy));
     let token = || unobserved(|| std::fs::read(data.join("cluster-token")).ok());
@@ -141,6 +141,7 @@ fn read_below(root: &Path, directory: &Path, files: &mut Files) {
     files.sort();
 }
 
-fn data_of(machine: usize) -> PathBuf {
-    Machine::new(machine).directory().join("data")
+/// Returns the path of a data directory outside the simulation, where no fault affects a read.
+fn real_data_of(machine: usize) -> PathBuf {
+    Path::new(Machine::new(machine).directory().file_name().unwrap()).join("data")
 }

@@ -15,7 +15,8 @@ fn two_replicas_get_a_warning_with_the_command_that_makes_them_three() {
 
     let cluster = Cluster::start(1);
     let addr = format!("--addr {}", cluster.node(1).rpc_addr());
-    let restore = migration.restore(&format!("--into-cluster --topic orders --as moved {addr}"));
+    let restore =
+        migration.restore(&format!("--into-cluster --topic orders --as moved --rehearsal {addr}"));
     ends(&restore, 0, &advice("moved"));
     ends(&format!("cluster status {addr}"), 0, &advice("moved"));
     let raised = succeeds(&format!("topic alter moved --replication-factor 3 {addr}"));
