@@ -108,6 +108,15 @@ check_restarts() { # [WORD…]
   python "$here/restarts.py" "$duramen" "$installed" "$@"
 }
 
+# Java, librdkafka and franz-go consumers that keep their own offsets read every new record after each kind of restore,
+# and after `duramen recover`. restores.py names the kinds.
+check_restores() { # [KIND…]
+  python_tools
+  copy_jars "$here/java" "$installed/java"
+  (cd "$here/go" && go build -o "$installed/go/" ./franz)
+  python "$here/restores.py" "$duramen" "$installed" "$@"
+}
+
 # Share groups: workers in Java, Spring, Go and Python must do the same on three nodes with TLS and passwords as on Apache
 # Kafka. Also runs the manual's worker. `speed` compares the rates.
 check_shares() { # [WORKER|manual|speed]…

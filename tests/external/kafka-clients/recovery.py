@@ -172,6 +172,12 @@ def trial(cluster: Cluster, applications: Sequence[Application]) -> None:
         list(pool.map(Application.after_recovery, applications))
 
 
+def print_logs(directory: Path) -> None:
+    """Prints the last lines of the clients' errors and of the nodes' logs."""
+    for log in [*directory.glob("*.errors"), *directory.glob("n?.log"), *directory.glob("*/n?.log")]:
+        print(f"== {log.relative_to(directory)}", *log.read_text().splitlines()[-10:], sep="\n", file=sys.stderr)
+
+
 def main(duramen: str, tools: str, *names: str) -> None:
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
@@ -180,8 +186,7 @@ def main(duramen: str, tools: str, *names: str) -> None:
         try:
             trial(cluster, [Application(client, cluster, directory, stack) for client in chosen])
         except (AssertionError, TimeoutError, subprocess.TimeoutExpired):
-            for log in [*directory.glob("*.errors"), *directory.glob("*.log")]:
-                print(f"== {log.name}", *log.read_text().splitlines()[-10:], sep="\n", file=sys.stderr)
+            print_logs(directory)
             raise
 
 

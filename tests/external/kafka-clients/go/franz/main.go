@@ -95,14 +95,15 @@ func consume(nodes []kgo.Opt, topic, group string, rejoins bool) error {
 func read(nodes []kgo.Opt, topic, isolation string, starts []string) error {
 	offsets := map[int32]kgo.Offset{}
 	for partition, start := range starts {
-		offsets[int32(partition)] = kgo.NoResetOffset().At(program.Number(start))
+		offsets[int32(partition)] = kgo.NewOffset().At(program.Number(start))
 	}
 	level := kgo.ReadUncommitted()
 	if isolation == "read_committed" {
 		level = kgo.ReadCommitted()
 	}
 	partitions := kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: offsets})
-	client, err := kgo.NewClient(append(nodes, partitions, kgo.FetchIsolationLevel(level))...)
+	noReset := kgo.ConsumeResetOffset(kgo.NoResetOffset())
+	client, err := kgo.NewClient(append(nodes, partitions, noReset, kgo.FetchIsolationLevel(level))...)
 	for err == nil {
 		fetches := client.PollFetches(context.Background())
 		fetches.EachRecord(func(one *kgo.Record) { program.Print(one.Partition, one.Offset, one.Key, one.Value) })
