@@ -71,6 +71,16 @@ test("change and delete a topic", async ({ page, nodes }) => {
   await sees("Topic with 4 partitions");
   expect(described().settings.values).toEqual({ retention_bytes: "2GiB", segment_age_max: "1h" });
 
+  nodes.run("produce orders one");
+  await press("Change");
+  await type("Settings", "retention_age=7s");
+  await press("Save");
+  await sees("Nothing is changed yet, because this deletes records of orders");
+  expect(described().settings.values.retention_age).toBeUndefined();
+  await type('Type "orders" to continue', "orders");
+  await press("Save");
+  await expect.poll(() => described().settings.values.retention_age).toBe("7s");
+
   await press("Delete");
   await type('Type "orders" to continue', "orders");
   await press("Delete");

@@ -131,7 +131,7 @@ def one_round(load: Load, directory: Path, seconds: list[float]) -> None:
     seconds[0] = kill_and_repeat(command(node, "backup", "create", url), seconds[0], verify)
     done = shutil.copy(directory / "done", directory / "done-at-the-backup")
     seconds[1] = kill_and_repeat([duramen, "backup", "delete", url, "--keep=2"], seconds[1], verify)
-    restore = [duramen, "restore", url, f"--data-dir={directory / 'new/n1'}"]
+    restore = [duramen, "restore", url, "--reuse-offsets", f"--data-dir={directory / 'new/n1'}"]
     (directory / "new").mkdir()
 
     def forget_if_finished() -> None:

@@ -46,7 +46,7 @@ async fn find_missed_event(mut queue: Queue, name: &str) -> Result<Option<String
     };
     for verdict in VERDICTS {
         let message =
-            pb::SettledMessage { id: id.clone(), verdict: Some(verdict), ..Default::default() };
+            pb::SettledMessage { id: id.clone(), verdict: Some(verdict), force: true, ..Default::default() };
         let request = pb::SettleRequest { messages: vec![message] };
         if poll_during(queue.clone(), name, queue.settle(request)).await?.is_none() {
             return Ok(Some(format!("{verdict:?}")));

@@ -234,7 +234,8 @@ impl QueueModel {
         at: TimeBounds,
     ) -> CheckResult {
         let job = self.jobs.get(&request.id);
-        let held = job.filter(|it| it.is_leased() && [0, it.attempts].contains(&request.attempt));
+        let is_named = |attempts| request.force || attempts == request.attempt.max(1);
+        let held = job.filter(|it| it.is_leased() && is_named(it.attempts));
         ensure(held.is_some() == had_effect, LEASE_HOLDER, || {
             format!("{request:?} returned {had_effect} for {job:?}")
         })?;

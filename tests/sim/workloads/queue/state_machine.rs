@@ -171,6 +171,7 @@ impl QueueShardRun {
             let release = pb::SettledMessage {
                 id,
                 verdict: Some(Verdict::Release(true)),
+                force: true,
                 ..Default::default()
             };
             report(self.model.settle(&release, true, self.now()));
@@ -217,7 +218,7 @@ impl QueueShardRun {
                 verdict: Some(verdict),
                 produce: None,
                 error: request.error,
-                force: false,
+                force: request.attempt.is_none(),
             };
             report(match action {
                 LeasedMessageAction::Done => self.model.remove(&settled.id, had_effect),

@@ -62,8 +62,9 @@ pub const KIND: Kind = Kind {
 /// One for each protocol.
 const WORKERS: usize = 2;
 type TopicSettings = &'static [(&'static str, &'static str)];
-/// Each committed output has a key of its own, so compaction removes only aborted records.
-const COMPACTED: TopicSettings = &[("cleanup", "compact")];
+/// Each committed output has a key of its own, so compaction removes only aborted records. `DeleteRecords` needs
+/// `delete`, and the topic has no retention limit.
+const COMPACTED: TopicSettings = &[("cleanup", "compact,delete")];
 const TIERED: TopicSettings = &[("segment_bytes_max", "64KiB"), ("local_retention_bytes", "64KiB")];
 const COMPACTION_ONE_IN: u64 = 10;
 const DELETION_ONE_IN: u64 = 5;
