@@ -215,5 +215,9 @@ fn manifest(
     let of_cut = cut.partitions.iter().map(|at| (TopicId(at.cut.topic_id), at.cut.partition));
     let partitions = of_cut.filter_map(|at| stored.remove(&at)).collect();
     let manifest = to.manifest(cluster_id, cut.taken_ms, partitions, cut.catalogue);
-    Manifest { settings_access: cut.settings_access, ..manifest }
+    Manifest {
+        settings_access: cut.settings_access,
+        retention_age_ms: cut.retention_age_ms,
+        ..manifest
+    }
 }

@@ -58,6 +58,7 @@ pub(super) struct ConsistentCut {
     pub catalogue: Bytes,
     pub partitions: Vec<PartitionBackupBounds>,
     pub settings_access: Option<SettingsAccess>,
+    pub retention_age_ms: Option<u64>,
 }
 
 type CutEndOffsets = BTreeMap<(u32, u32), (usize, pb::PartitionCut)>;
@@ -99,6 +100,7 @@ async fn record_cut_id(
     let cut_id = uuid::Uuid::new_v4().as_u64_pair().1;
     let responses =
         cluster.step(&pb::HoldRequest { cut_id, ..hold_request(pb::HoldStep::Check) }).await?;
+    cut.retention_age_ms = responses.iter().filter_map(|it| it.retention_age_ms).min();
     let any_has = |setting| responses.iter().any(|response| response.access_setting() == setting);
     cut.settings_access = match () {
         () if any_has(pb::AccessSetting::Enabled) => Some(SettingsAccess::Enabled),
@@ -146,7 +148,8 @@ async fn check_obstacles(
     if obstacles.is_empty() && took > COMMIT_PAUSE_MAX {
         obstacles.push(format!(
             "the leaders need {took:.1?} to report their offsets, which is longer than commits \
-             can be paused"
+             can be paused: run the command closer to the nodes; without transactions, --force takes \
+             a backup that may hold a record without one that was acknowledged before it"
         ));
     }
     if obstacles.is_empty() { Ok(()) } else { Err(ConsistentCutError::Retry(obstacles.join("; "))) }
@@ -154,8 +157,10 @@ async fn check_obstacles(
 
 async fn try_once(cluster: &mut ClusterRetentionHold) -> Result<ConsistentCut, ConsistentCutError> {
     let (before, _) = fetch_catalogue(cluster).await?;
-    check_obstacles(cluster, &before).await?;
     let transactions = before.topics.values().find(|it| it.internal() == Some(TRANSACTIONS));
+    if cluster.delays_acks || transactions.is_some() {
+        check_obstacles(cluster, &before).await?;
+    }
     let Some(transactions) = transactions.filter(|_| !is_injected(InjectedBug::CutWithoutPause))
     else {
         return while_paused(cluster, &before).await;
@@ -178,25 +183,28 @@ async fn try_once(cluster: &mut ClusterRetentionHold) -> Result<ConsistentCut, C
     cut.and_then(|cut| resumed.map(|_| cut))
 }
 
-async fn while_paused(
+/// Runs `work` while the nodes delay acknowledgements.
+async fn without_acks<T>(
     cluster: &mut ClusterRetentionHold,
-    before: &Catalogue,
-) -> Result<ConsistentCut, ConsistentCutError> {
+    work: impl AsyncFnOnce(&mut ClusterRetentionHold) -> Result<T, ConsistentCutError>,
+) -> Result<T, ConsistentCutError> {
+    if !cluster.delays_acks {
+        return work(cluster).await;
+    }
     let delay =
         |is_on| pb::HoldRequest { delays_acks: Some(is_on), ..hold_request(pb::HoldStep::Check) };
-    let cut = async {
-        run_on_all_nodes(cluster, &delay(true)).await?;
-        collect_ends(cluster, before).await
+    let outcome = match run_on_all_nodes(cluster, &delay(true)).await {
+        Ok(_) => work(cluster).await,
+        Err(error) => Err(error),
     };
-    let cut = match cut.await {
-        Err(ConsistentCutError::Fatal(error)) => return Err(error.into()),
-        cut => cut,
-    };
+    if let Err(ConsistentCutError::Fatal(_)) = outcome {
+        return outcome;
+    }
     let released = run_on_all_nodes(cluster, &delay(false)).await;
-    cut.and_then(|cut| released.map(|_| cut))
+    outcome.and_then(|done| released.map(|_| done))
 }
 
-async fn collect_ends(
+async fn while_paused(
     cluster: &mut ClusterRetentionHold,
     before: &Catalogue,
 ) -> Result<ConsistentCut, ConsistentCutError> {
@@ -209,7 +217,11 @@ async fn collect_ends(
     add_ends(cluster, before, |topic| topic.internal() == Some(GROUPS), &mut ends).await?;
     let of_others: fn(&Topic) -> bool =
         |topic| topic.internal().is_some_and(|it| it != GROUPS && it != SCHEMAS);
-    add_ends(cluster, before, of_others, &mut ends).await?;
+    without_acks(cluster, async |cluster| {
+        add_ends(cluster, before, of_others, &mut ends).await?;
+        add_ends(cluster, before, of_users, &mut ends).await
+    })
+    .await?;
     // Read the catalogue again, so that it contains every topic that committed offsets and job results refer to.
     let (mut catalogue, users) = fetch_catalogue(cluster).await?;
     if !internal_topic_shapes(before).eq(internal_topic_shapes(&catalogue)) {
@@ -246,7 +258,13 @@ async fn collect_ends(
         }
     }
     let catalogue = CatalogueRecord::Snapshot { catalogue, users, at: Offset(0) }.encode();
-    Ok(ConsistentCut { taken_ms, catalogue, partitions, settings_access: None })
+    Ok(ConsistentCut {
+        taken_ms,
+        catalogue,
+        partitions,
+        settings_access: None,
+        retention_age_ms: None,
+    })
 }
 
 async fn add_schemas(
@@ -292,8 +310,14 @@ async fn add_ends(
     is_wanted: fn(&Topic) -> bool,
     ends: &mut CutEndOffsets,
 ) -> Result<(), ConsistentCutError> {
-    let topics = catalogue.topics.values().filter(|topic| is_wanted(topic));
-    let topics = topics.map(|topic| topic.id.0).collect();
+    let lacks_end = |topic: &Topic| {
+        (0..topic.partitions.len() as u32).any(|it| !ends.contains_key(&(topic.id.0, it)))
+    };
+    let topics = catalogue.topics.values().filter(|topic| is_wanted(topic) && lacks_end(topic));
+    let topics: Vec<_> = topics.map(|topic| topic.id.0).collect();
+    if topics.is_empty() {
+        return Ok(());
+    }
     let step = pb::HoldRequest { topics, ..hold_request(pb::HoldStep::Ends) };
     for (node, response) in run_on_all_nodes(cluster, &step).await?.into_iter().enumerate() {
         for cut in response.cuts {

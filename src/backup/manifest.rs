@@ -30,6 +30,9 @@ pub struct Manifest {
     /// to report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub settings_access: Option<SettingsAccess>,
+    /// The shortest `log.retention_age` of the nodes, which applies to topics without their own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub retention_age_ms: Option<u64>,
     /// The series within which this backup is pruned, or `None` for the unnamed series.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub series: Option<String>,

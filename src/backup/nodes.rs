@@ -48,6 +48,8 @@ pub(super) struct ClusterRetentionHold {
     pub nodes: Vec<RetentionPauseGuard>,
     /// One error message for each node on which retention could not be suspended.
     pub skipped_node_reasons: Vec<String>,
+    /// Whether the nodes delay acknowledgements during the cut.
+    pub delays_acks: bool,
 }
 
 pub(super) fn hold_request(step: pb::HoldStep) -> pb::HoldRequest {
@@ -161,7 +163,12 @@ impl ClusterRetentionHold {
             )
             .await
         });
-        let mut cluster = Self { cluster_id, nodes: vec![first], skipped_node_reasons: Vec::new() };
+        let mut cluster = Self {
+            cluster_id,
+            nodes: vec![first],
+            skipped_node_reasons: Vec::new(),
+            delays_acks: !source.run.accepts_any_order,
+        };
         for held in join_all(holding).await {
             match held {
                 Ok((node, of)) if of == cluster.cluster_id => cluster.nodes.push(node),

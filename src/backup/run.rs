@@ -27,6 +27,8 @@ pub struct BackupRunOptions {
     pub limiter: Arc<ByteRateLimiter>,
     /// Whether to fail if the store holds no backup, although the cluster remembers one at its URL.
     pub expects_earlier_backups: bool,
+    /// Whether the backup may hold a record without one that was acknowledged before it, so that no producer waits.
+    pub accepts_any_order: bool,
 }
 
 /// Selects the files of a backup that are read from the store to verify their contents.
@@ -78,6 +80,7 @@ impl BackupDestination<'_> {
             version: env!("CARGO_PKG_VERSION").into(),
             added_bytes: files.filter(|file| file.backup == self.name).map(|file| file.bytes).sum(),
             settings_access: None,
+            retention_age_ms: None,
             series: self.options.series.clone(),
             selection: None,
             partitions,

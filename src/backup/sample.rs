@@ -50,6 +50,7 @@ pub(crate) fn sample() -> Manifest {
         version: "1".into(),
         added_bytes: 300,
         settings_access: None,
+        retention_age_ms: None,
         series: None,
         selection: None,
         partitions: vec![log],

@@ -7,10 +7,11 @@ use crate::replicas::partition::SharedReplicaDeps;
 use crate::replicas::{Partitions, files};
 use crate::tree::{NodeError, task};
 use duramen_api::control::{ControlApi, until_catalogue};
+use duramen_api::partition::PartitionApi;
 use duramen_api::presence::{OtherClusters, PresenceBoard};
-use duramen_metadata::cluster::Catalogue;
+use duramen_metadata::cluster::{Catalogue, Topic};
 use duramen_metadata::injected::{InjectedBug, is_injected};
-use duramen_model::TERM_STEP;
+use duramen_model::{AUDIT_TOPIC, FIRST_TOPIC, TERM_STEP, TopicName};
 use duramen_ops::data_dir::DataDirError;
 use duramen_supervision::Supervisor;
 use futures_util::future::join;
@@ -91,12 +92,21 @@ async fn run(
         context.rollback.set();
         std::future::pending().await
     };
+    let has_records = || {
+        let is_used = |(name, topic): (&TopicName, &Topic)| match name.as_str() {
+            FIRST_TOPIC => {
+                partitions.get(FIRST_TOPIC, 0).is_none_or(|log| log.high_watermark().0 > 0)
+            }
+            name => topic.internal().is_none() && name != AUDIT_TOPIC,
+        };
+        control.catalogue().topics.iter().any(is_used)
+    };
     let mut others = presence.other_clusters();
     let eviction = tokio::select! {
         never = watching_disk => never,
         _ = until_catalogue(&*control, |_| control.is_given_up()) => Eviction::Lost,
         Ok(others) = others.wait_for(|others| {
-            control.has_loaded() && is_displaced(&control.catalogue(), others, is_new)
+            control.has_loaded() && is_displaced(&control.catalogue(), others, is_new, has_records())
         }) => {
             warn!(logger, "this node has met another cluster"; "clusters" => ?*others);
             Eviction::Displaced
@@ -115,12 +125,19 @@ async fn run(
 /// Returns whether a node's cluster has arisen by accident.
 ///
 /// A stranger must not be able to stop a cluster. So a caller counts only against a cluster that was founded by this
-/// process, and nothing counts against one that has had other members, or that an operator has restored.
-fn is_displaced(catalogue: &Catalogue, others: &OtherClusters, is_new: bool) -> bool {
+/// process, and nothing counts against one that has had other members, or that an operator has restored. One that has
+/// records yields only to a larger one.
+fn is_displaced(
+    catalogue: &Catalogue,
+    others: &OtherClusters,
+    is_new: bool,
+    has_records: bool,
+) -> bool {
     let is_alone = catalogue.nodes.len() == 1;
     let is_restored = catalogue.controller.term.0 >= TERM_STEP;
     !is_injected(InjectedBug::TrustOwnDisk)
         && is_alone
         && !is_restored
-        && (others.at_seed.is_some() || is_new && others.calling.is_some())
+        && (others.at_seed.is_some() && (others.is_seed_larger || !has_records)
+            || is_new && others.calling.is_some())
 }

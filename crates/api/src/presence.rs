@@ -140,6 +140,8 @@ pub struct OtherClusters {
     pub calling: Option<String>,
     /// A cluster that has answered at one of this node's join addresses.
     pub at_seed: Option<String>,
+    /// Whether that cluster has had several members.
+    pub is_seed_larger: bool,
 }
 
 impl Default for PresenceBoard {

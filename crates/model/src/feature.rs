@@ -96,7 +96,7 @@ pub enum Feature {
     DeleteTopicById,
     /// `min.insync.replicas` has an effect.
     MinInsyncReplicas,
-    /// Moving all partitions of a topic to the same number of nodes changes its replication factor.
+    /// Moving all partitions of a topic to the same number of nodes raises its replication factor.
     FactorFollowsMoves,
     /// The controller stores a token of each node's data directory.
     DirectoryTokens,

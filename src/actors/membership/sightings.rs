@@ -33,14 +33,18 @@ impl MembershipActor {
         let known = self.board.now();
         let mut presence = Presence::new();
         let own = self.own_meta.cluster_id.clone();
+        let mut at_seed = None;
+        let mut larger = std::collections::BTreeSet::new();
         for member in members {
             match GossipMetadata::decode_checked(&member.meta) {
                 Ok(meta) if meta.is_foreign_to(&own) => {
+                    if meta.node > 1 {
+                        larger.insert(meta.cluster_id.clone());
+                    }
                     if member.is_alive
                         && self.reached_seeds.values().any(|it| *it == member.gossip_addr)
                     {
-                        let cluster = meta.cluster_id.clone();
-                        self.board.note_other_cluster(|other| other.at_seed = Some(cluster));
+                        at_seed = Some(meta.cluster_id.clone());
                     }
                     self.ignore(&member, meta.foreign_cluster_message(&own))
                 }
@@ -51,6 +55,12 @@ impl MembershipActor {
                 }
                 Err(reason) => self.ignore(&member, reason),
             }
+        }
+        if let Some(cluster) = at_seed {
+            self.board.note_other_cluster(|other| {
+                other.is_seed_larger = larger.contains(&cluster);
+                other.at_seed = Some(cluster);
+            });
         }
         while presence.len() > PRESENT_MAX {
             let gone = presence.values().find(|present| present.seen > Seen::Suspect);

@@ -7,6 +7,7 @@ use crate::backup::error::interrupted;
 use crate::backup::{BackupError, Partition, StoredFile, load};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::{coverage_point, knob};
+use duramen_model::GroupId;
 use std::collections::BTreeSet;
 use tokio::time::Instant;
 
@@ -23,6 +24,9 @@ pub(super) async fn upload_partition(
 ) -> Result<(), BackupError> {
     let old = topic.old;
     let gap = topic.gap(partition.partition);
+    let earlier =
+        run.old_users.recoveries().gaps(GroupId::partition_of(old.id, partition.partition));
+    let earlier = earlier.into_iter().filter(|it| it.end <= gap.start);
     let deleted = old.partitions[partition.partition as usize].start;
     let request = pb::FillPartitionRequest {
         topic_id,
@@ -30,6 +34,7 @@ pub(super) async fn upload_partition(
         start: partition.start.max(deleted).0,
         end: gap.end.0,
         gap: gap.end.0 - gap.start.0,
+        earlier_gaps: earlier.map(|it| (it.start.0, it.end.0)).collect(),
         // In a tiered topic, mark all offsets before the first restored record as deleted. The nodes would otherwise
         // expect to find them in the object store.
         deleted_before: if old.settings.is_tiered() {

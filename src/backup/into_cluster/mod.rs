@@ -9,7 +9,7 @@ mod schemas;
 
 use super::error::{failed, interrupted};
 use super::kafka::KafkaBackupKind;
-use super::restore::first_new_offset;
+use super::restore::OffsetGap;
 use super::run::COPIES_MAX;
 use super::{
     BackupError, LoweredPosition, Manifest, Partition, ProgressReporter, VerifyDepth, check,
@@ -18,6 +18,7 @@ use calls::{TargetClusterConnections, make_retriable};
 use committed_offsets::OffsetsToRestore;
 use duramen_client::ClientOptions;
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_metadata::cluster::Users;
 use duramen_metadata::cluster::{Catalogue, Topic};
 use duramen_metadata::coverage_point;
 use duramen_model::Offset;
@@ -40,8 +41,8 @@ const WAIT_MESSAGE_INTERVAL: Duration = Duration::from_secs(15);
 /// The number of consecutive failed attempts after which a restore chooses other nodes to upload partitions to.
 const FAILED_ROUNDS_BEFORE_REASSIGNMENT: usize = 6;
 
-/// Precedes the size of the gap in a topic's origin, which holds the arguments that resume its restore.
-const GAP_ARGUMENT: &str = " --offset-gap ";
+/// These precede the gap's numbers in a topic's origin, which holds the arguments that resume its restore.
+const GAP_ARGUMENTS: [&str; 2] = [" --offset-gap ", " --offset-floor "];
 
 /// The cluster to restore into, and the options of the restore.
 #[derive(Debug, Clone)]
@@ -59,8 +60,8 @@ pub struct ClusterRestoreOptions {
     /// Whether to add the topics' schemas to the registry. Without them, the schema ids in the restored records may
     /// resolve to the wrong schemas.
     pub restores_schemas: bool,
-    /// The number of offsets that each partition leaves unused. A resumed restore keeps the gap that it began with.
-    pub offset_gap: u64,
+    /// The offsets that each partition leaves unused. A resumed restore keeps the gap that it began with.
+    pub offset_gap: OffsetGap,
     /// The maximum time for which failures are retried without any progress.
     pub retry_timeout: Duration,
 }
@@ -98,7 +99,7 @@ struct TopicToRestore<'m> {
     name: &'m TopicName,
     old: &'m Topic,
     partitions: &'m [Partition],
-    offset_gap: u64,
+    offset_gap: OffsetGap,
 }
 
 struct ClusterRestoreRun<'r> {
@@ -106,6 +107,8 @@ struct ClusterRestoreRun<'r> {
     progress: &'r ProgressReporter,
     target: &'r ClusterRestoreOptions,
     backup: &'r str,
+    /// The users and options of the cluster that was backed up, which know its partitions' gaps.
+    old_users: &'r Users,
     topics: Vec<TopicToRestore<'r>>,
     nodes: TargetClusterConnections<'r>,
     has_begun: bool,
@@ -134,7 +137,7 @@ pub async fn restore_into_cluster(
     target: &ClusterRestoreOptions,
     progress: &ProgressReporter,
 ) -> Result<RestoredTopics, BackupError> {
-    let (catalogue, _) = manifest.snapshot().map_err(failed)?;
+    let (catalogue, users) = manifest.snapshot().map_err(failed)?;
     let wanted = target.topics.iter().map(|(from, name)| {
         TopicToRestore::of(manifest, &catalogue, from, name, target.offset_gap)
     });
@@ -165,6 +168,7 @@ pub async fn restore_into_cluster(
         progress,
         target,
         backup,
+        old_users: &users,
         topics: wanted,
         nodes,
         has_begun,
@@ -206,7 +210,7 @@ impl<'m> TopicToRestore<'m> {
         catalogue: &'m Catalogue,
         from: &'m TopicName,
         name: &'m TopicName,
-        offset_gap: u64,
+        offset_gap: OffsetGap,
     ) -> Result<Self, BackupError> {
         let reason = match catalogue.topics.get(from) {
             None => "the backup does not have it",
@@ -230,7 +234,7 @@ impl<'m> TopicToRestore<'m> {
     fn gap(&self, partition: u32) -> Range<Offset> {
         let at = partition as usize;
         let end = self.partitions[at].end.max(self.old.partitions[at].start);
-        end..first_new_offset(end, Offset(0), self.offset_gap)
+        end..self.offset_gap.after(end)
     }
 
     fn begin_request(
@@ -247,8 +251,12 @@ impl<'m> TopicToRestore<'m> {
         if !target.restores_schemas {
             origin += " --no-schemas";
         }
-        if self.offset_gap > 0 {
-            origin += &format!("{GAP_ARGUMENT}{}", self.offset_gap);
+        for (name, number) in
+            GAP_ARGUMENTS.iter().zip([self.offset_gap.size, self.offset_gap.floor])
+        {
+            if number > 0 {
+                origin += &format!("{name}{number}");
+            }
         }
         let terms = self.old.partitions.iter().map(|placement| placement.term);
         pb::BeginRestoreRequest {
@@ -343,8 +351,10 @@ impl ClusterRestoreRun<'_> {
         let mut taken = Vec::new();
         for (wanted, found) in self.topics.iter_mut().zip(found) {
             if let Some(begun) = found {
-                let gap = begun.origin.split_once(GAP_ARGUMENT);
-                wanted.offset_gap = gap.and_then(|(_, size)| size.parse().ok()).unwrap_or(0);
+                let number =
+                    |name| begun.origin.split_once(name)?.1.split(' ').next()?.parse().ok();
+                let [size, floor] = GAP_ARGUMENTS.map(|name| number(name).unwrap_or(0));
+                wanted.offset_gap = OffsetGap { size, floor };
             }
             let begin_request = wanted.begin_request(self.backup, self.target);
             match found {

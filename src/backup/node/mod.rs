@@ -47,8 +47,8 @@ const MAJORITY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum time that a backup step waits for this node to save a file or measure its free space. A backup is valid
 /// without either, so one node's stalled disk must not fail it.
 const DISK_TIMEOUT: Duration = Duration::from_secs(3);
-/// The maximum time for which a backup may delay acknowledgements.
-const ACK_DELAY_MAX: Duration = Duration::from_secs(2);
+/// The maximum time for which a backup may delay acknowledgements. It needs up to three round trips.
+const ACK_DELAY_MAX: Duration = Duration::from_secs(5);
 /// The approximate size of one read response.
 const READ_BYTES: usize = 1 << 20;
 /// The time for which a backup still counts as running after its last read, because the backup command may still be
@@ -70,6 +70,7 @@ struct BackupRequestHandlerInner {
     /// Separate from `save_slot`, because a disk whose syncs hang can usually still report its free space.
     free_space_slot: DiskCallSlot,
     access: pb::AccessSetting,
+    retention_age: Option<Duration>,
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     /// The free disk space below which appends are rejected.
@@ -105,6 +106,7 @@ impl BackupRequestHandler {
                 Some(_) => pb::AccessSetting::Files,
                 None => pb::AccessSetting::None,
             },
+            retention_age: settings.log.retention_age,
             disk: Arc::clone(disk),
             directory: settings.data_dir.clone(),
             reserve_bytes: settings.log.reserve_free_bytes.bytes(),
@@ -351,7 +353,7 @@ impl NodeBackupSession {
         )))
     }
 
-    #[allow(clippy::disallowed_methods, reason = "only ends one delay, in two seconds at most")]
+    #[allow(clippy::disallowed_methods, reason = "only ends one delay, in five seconds at most")]
     fn delay_acks(&mut self) {
         let guard = self.node.0.ack_hold.begin();
         let (release, mut released) = oneshot::channel();
@@ -388,7 +390,7 @@ impl NodeBackupSession {
             pb::HoldStep::Check if request.delays_acks == Some(true) => self.delay_acks(),
             pb::HoldStep::Check if request.delays_acks == Some(false) => {
                 let released = self.ack_release.take().and_then(|release| release.send(()).ok());
-                released.ok_or("the cut took longer than acknowledgements wait: two seconds")?;
+                released.ok_or("the cut took longer than acknowledgements wait: five seconds")?;
             }
             pb::HoldStep::Check if request.cut_id != 0 => {
                 response.noted_cuts = Some(self.node.record_cut(request.cut_id).await);
@@ -439,6 +441,7 @@ impl BackupRetentionGuard for NodeBackupSession {
             response.cluster_id.clone_from(&control.catalogue().cluster_id);
             response.node = control.node().map_or(0, |node| node.0);
             response.access_setting = self.node.0.access.into();
+            response.retention_age_ms = self.node.0.retention_age.map(|age| age.as_millis() as u64);
             response.knows_location = self.node.0.last.knows_location(request.location);
             Ok(response)
         })

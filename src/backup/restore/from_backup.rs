@@ -1,7 +1,7 @@
 //! Builds a new node's data directory from a backup.
 
 use super::catalogue::keeps_records;
-use super::gap::first_new_offset;
+use super::gap::OffsetGap;
 use super::node::{ClusterMetadataToRestore, DataDirBuilder};
 use super::parallel::{WAITING_THREADS, in_parallel};
 use super::replica::RestoredReplicaBuilder;
@@ -54,8 +54,8 @@ pub fn end_access_control(manifest: &mut Manifest) -> Result<(), RestoreError> {
 pub struct RestoreScope<'s> {
     /// The topics to restore. An empty list selects all topics.
     pub topics: &'s [TopicName],
-    /// The number of offsets that each partition leaves unused, because lost records may have had them.
-    pub offset_gap: u64,
+    /// The offsets that each partition leaves unused.
+    pub offset_gap: OffsetGap,
 }
 
 /// Builds a node's data directory from a backup. This function blocks, so another thread must drive `runtime`.
@@ -144,7 +144,7 @@ pub(super) fn build(
     let replicas: Vec<_> = of_users.map(|(group, ..)| node.replica(group)).collect();
     let now = SystemClock::new().wall();
     in_parallel(WAITING_THREADS, replicas.len(), &|number| {
-        let end = first_new_offset(replicas[number].offsets().end, Offset(0), offset_gap);
+        let end = offset_gap.after(replicas[number].offsets().end);
         replicas[number].skip_to(end, node.term, now)
     })?;
     node.finish()

@@ -276,6 +276,19 @@ impl<'s> Survivor<'s> {
         Ok(())
     }
 
+    /// Makes the users' partitions that continue after a gap continue at `floor` or above.
+    ///
+    /// # Errors
+    /// [`RestoreError`]: the committed offsets cannot be read.
+    pub fn raise_gaps(&mut self, floor: u64) -> Result<(), RestoreError> {
+        let of_users = self.findings.partitions.iter_mut().filter(|it| it.service.is_none());
+        for found in of_users.filter(|it| it.next_offset > it.end) {
+            found.next_offset = found.next_offset.max(floor);
+        }
+        self.findings.lowered_positions = self.offsets_beyond_end(&self.findings.partitions)?;
+        Ok(())
+    }
+
     /// Returns the committed offsets that lie beyond the offset of their partition's first new record.
     fn offsets_beyond_end(
         &self,

@@ -19,17 +19,45 @@ pub(crate) fn first_new_offset(end: Offset, committed: Offset, gap: u64) -> Offs
     end.max(committed.min(COMMITTED_OFFSET_MAX)).plus(gap)
 }
 
-/// The offsets that a restore skips for each millisecond of the backup's age, which is more than any partition uses.
-/// A later restore of the same backup thus continues above all records of an earlier one.
-const OFFSETS_PER_MS: u64 = 10_000;
+/// The offsets that a restore allows for each millisecond, which is more than a partition uses on average.
+const OFFSETS_PER_MS: u64 = 1_000;
+/// The beginning of 2027, from which [`OffsetGap::floor`] grows.
+const FLOOR_EPOCH: Timestamp = Timestamp(1_798_761_600_000);
 /// The largest gap. With it, offsets stay within the integers that JavaScript can represent.
 pub const OFFSET_GAP_MAX: u64 = 1 << 50;
 
-/// Returns the number of offsets that each partition skips by default, when a backup is restored at `now`.
-pub fn default_offset_gap(manifest: &Manifest, now: Timestamp) -> u64 {
-    if KafkaBackupKind::of(manifest) == Some(KafkaBackupKind::Final) {
-        return 0;
+/// The offsets that a partition leaves unused, because lost records may have had them.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct OffsetGap {
+    /// The least number of unused offsets.
+    pub size: u64,
+    /// The least offset of the first new record. By default it grows with the time, so that each restore or recovery
+    /// continues above the records of all earlier ones, whichever data they began with.
+    pub floor: u64,
+}
+
+impl OffsetGap {
+    /// Returns the default for a backup that is restored at `now`.
+    pub fn for_backup(manifest: &Manifest, now: Timestamp) -> Self {
+        if KafkaBackupKind::of(manifest) == Some(KafkaBackupKind::Final) {
+            return Self::default();
+        }
+        let size = OFFSET_MARGIN + offsets_between(Timestamp(manifest.taken_ms), now);
+        Self { size: size.min(OFFSET_GAP_MAX), ..Self::for_survivors(now) }
     }
-    let age_ms = now.0.saturating_sub(manifest.taken_ms).max(0).unsigned_abs();
-    age_ms.saturating_mul(OFFSETS_PER_MS).saturating_add(OFFSET_MARGIN).min(OFFSET_GAP_MAX)
+
+    /// Returns the default for a recovery at `now`.
+    pub fn for_survivors(now: Timestamp) -> Self {
+        Self { size: OFFSET_MARGIN, floor: offsets_between(FLOOR_EPOCH, now) }
+    }
+
+    /// Returns the offset of the first new record in a partition that ends at `end`.
+    pub(crate) fn after(self, end: Offset) -> Offset {
+        first_new_offset(end, Offset(0), self.size).max(Offset(self.floor))
+    }
+}
+
+fn offsets_between(from: Timestamp, to: Timestamp) -> u64 {
+    let time_ms = to.0.saturating_sub(from.0).max(0).unsigned_abs();
+    time_ms.saturating_mul(OFFSETS_PER_MS).min(OFFSET_GAP_MAX)
 }

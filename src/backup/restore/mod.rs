@@ -28,7 +28,7 @@ pub use error::RestoreError;
 pub use from_backup::{RestoreScope, end_access_control, end_retention, restore};
 pub use from_survivor::{Findings, FoundPartition, Survivor, Tier};
 pub(crate) use gap::first_new_offset;
-pub use gap::{OFFSET_GAP_MAX, default_offset_gap};
+pub use gap::{OFFSET_GAP_MAX, OffsetGap};
 pub(crate) use old_log::{SurvivingReplicaLog, unless_damaged};
 pub(crate) use replica::{CopyCallback, FILE_BYTES, RestoredReplicaBuilder};
 pub use standby::Standby;

@@ -52,6 +52,10 @@ pub(super) struct CreateArgs {
     /// Back up to a location from which this cluster's earlier backups are gone.
     #[arg(long, conflicts_with = "require_existing")]
     start_over: bool,
+    /// Do not delay acknowledgements, for a link that is too slow for that. The backup may then hold a record without
+    /// one that was acknowledged before it. With --final: go on although Kafka has share groups.
+    #[arg(long)]
+    force: bool,
     /// Fail unless the URL already holds a backup. This also catches a mistyped URL.
     #[arg(long)]
     require_existing: bool,
@@ -87,9 +91,6 @@ struct KafkaArgs {
     /// open, or if an end offset or a group's committed offset changes while it runs.
     #[arg(long = "final", requires = "from_kafka", conflicts_with = "every", help_heading = KAFKA_HEADING)]
     is_final: bool,
-    /// Make the final copy although Kafka has share groups, whose offsets cannot be copied.
-    #[arg(long, requires = "is_final", help_heading = KAFKA_HEADING)]
-    force: bool,
     /// Replace each byte of a header key that is not valid UTF-8 with a question mark, instead of failing.
     #[arg(long, requires = "from_kafka", help_heading = KAFKA_HEADING)]
     mask_invalid_header_keys: bool,
@@ -134,6 +135,7 @@ impl CreateArgs {
         let run = BackupRunOptions {
             series: self.series(),
             expects_earlier_backups: !self.start_over,
+            accepts_any_order: self.force,
             ..BackupRunOptions::default()
         };
         run.limiter.set_rate(self.rate_limit);
@@ -164,7 +166,7 @@ impl CreateArgs {
             is_full: *is_full,
             run,
             is_final: kafka.is_final,
-            accepts_share_groups: kafka.force,
+            accepts_share_groups: self.force,
             masks_header_keys: kafka.mask_invalid_header_keys,
             limits: BatchLimits {
                 batch_bytes_max,

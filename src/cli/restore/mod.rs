@@ -13,8 +13,8 @@ use super::backup::failure::backup_failure;
 use super::store_flags::ObjectStoreFlags;
 use clap::ArgGroup;
 use duramen::backup::restore::{
-    LoweredPosition, OFFSET_GAP_MAX, OnProgress, RestoreError, RestoreScope, Restored,
-    RestoredAccess, check_target, default_offset_gap, end_access_control, end_retention, restore,
+    LoweredPosition, OFFSET_GAP_MAX, OffsetGap, OnProgress, RestoreError, RestoreScope, Restored,
+    RestoredAccess, check_target, end_access_control, end_retention, restore,
 };
 use duramen::backup::{self, BackupError, Manifest, other_clusters};
 use duramen_commands::support::progress::ProgressLine;
@@ -125,18 +125,22 @@ pub struct RestoreArgs {
 #[command(about = None, long_about = None)]
 struct GapArgs {
     /// Leave this many offsets unused in each partition. It must exceed the number of records that were lost [default:
-    /// a billion, and for a backup ten million more for each second of its age].
+    /// a billion or more, and enough to continue above all earlier restores].
     #[arg(long, value_name = "OFFSETS", value_parser = clap::value_parser!(u64).range(..=OFFSET_GAP_MAX))]
     offset_gap: Option<u64>,
+    /// Continue at this offset or above. The command that resumes a restore has it.
+    #[arg(long, hide = true, requires = "offset_gap", value_parser = clap::value_parser!(u64).range(..=OFFSET_GAP_MAX))]
+    offset_floor: Option<u64>,
     /// Leave no gap. New records take the offsets of lost ones, so a consumer that keeps its own offsets may miss them.
     #[arg(long, conflicts_with = "offset_gap")]
     reuse_offsets: bool,
 }
 
 impl GapArgs {
-    /// Returns the size of the gap, if the user has chosen one.
-    fn size(&self) -> Option<u64> {
-        self.offset_gap.or(self.reuse_offsets.then_some(0))
+    /// Returns the gap, if the user has chosen one.
+    fn chosen(&self) -> Option<OffsetGap> {
+        let size = self.offset_gap.or(self.reuse_offsets.then_some(0))?;
+        Some(OffsetGap { size, floor: self.offset_floor.unwrap_or(0) })
     }
 }
 
@@ -193,8 +197,10 @@ impl RestoreArgs {
         Ok(manifest)
     }
 
-    fn offset_gap(&self, manifest: &Manifest) -> u64 {
-        self.gap.size().unwrap_or_else(|| default_offset_gap(manifest, SystemClock::new().wall()))
+    fn offset_gap(&self, manifest: &Manifest) -> OffsetGap {
+        self.gap
+            .chosen()
+            .unwrap_or_else(|| OffsetGap::for_backup(manifest, SystemClock::new().wall()))
     }
 
     /// Refuses a restore that would bring back less than the user expects, and prints notes about the rest. `topics`
@@ -202,7 +208,7 @@ impl RestoreArgs {
     fn check(&self, manifest: &Manifest, topics: &[(TopicName, TopicName)]) -> Result<(), Failure> {
         notes::before_restore(manifest, topics, self.rehearsal)?;
         if !self.no_retention && !self.apply_retention {
-            retention::check_not_expired(manifest, topics, SystemClock::new().wall())?;
+            retention::check_not_expired(manifest, topics, SystemClock::new().wall(), self.finish)?;
         }
         if !self.no_retention {
             retention::note_over_limit(manifest, topics);
@@ -330,8 +336,8 @@ fn print_json(value: &serde_json::Value) -> Result<(), Failure> {
     stdout::write_json(&format!("{value}\n"))
 }
 
-fn gap_text(offset_gap: u64) -> String {
-    match offset_gap {
+fn gap_text(gap: OffsetGap) -> String {
+    match gap.size {
         0 => String::new(),
         _ => "new records follow a gap, so that none takes the offset of a lost one\n".into(),
     }

@@ -2,13 +2,14 @@
 
 use super::{lowered_text, note_access, outcome_text, print_json, restore_failure, run_blocking};
 use crate::cli::store_flags::ObjectStoreFlags;
+use duramen::backup::restore::OffsetGap;
 use duramen::backup::restore::{Findings, FoundPartition, Survivor, check_target};
 use duramen_commands::support::consent::UserConfirmation;
 use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::support::{path, stdout, table};
 use duramen_commands::{Failure, FailureClass};
-use duramen_metadata::cluster::recovery::OFFSET_MARGIN;
 use duramen_model::escape::one_line;
+use duramen_model::{Clock, SystemClock};
 use serde_json::json;
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -55,10 +56,10 @@ pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
         let tier = store.as_ref().map(|store| (store, runtime));
         let mut survivor =
             Survivor::open_all(&args.survivors, &args.without, tier).map_err(restore_failure)?;
-        if let gap @ 1.. = args.gap.size().unwrap_or(OFFSET_MARGIN) {
-            survivor
-                .skip_offsets(gap, FoundPartition::may_reuse_offsets)
-                .map_err(restore_failure)?;
+        let gap = args.gap.chosen().unwrap_or(OffsetGap::for_survivors(SystemClock::new().wall()));
+        if gap.size > 0 {
+            let skipped = survivor.skip_offsets(gap.size, FoundPartition::may_reuse_offsets);
+            skipped.and_then(|()| survivor.raise_gaps(gap.floor)).map_err(restore_failure)?;
         }
         let found = &survivor.findings;
         let can_prompt = std::io::stdin().is_terminal();

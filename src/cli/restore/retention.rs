@@ -6,20 +6,23 @@ use duramen_commands::{Failure, FailureClass};
 use duramen_model::Timestamp;
 use duramen_model::{TopicName, format_size};
 
-/// Fails if all records of a partition are older than its topic's `retention_age`.
+/// Fails if all records of a partition are older than its topic's `retention_age`. For a failover, records that had
+/// already expired when the backup was taken do not count.
 pub(super) fn check_not_expired(
     manifest: &Manifest,
     topics: &[(TopicName, TopicName)],
     now: Timestamp,
+    is_failover: bool,
 ) -> Result<(), Failure> {
     let Ok((catalogue, _)) = manifest.snapshot() else { return Ok(()) };
     let newest = |partition: &Partition| partition.files.iter().filter_map(|it| it.newest()).max();
     let expires = |from: &TopicName| {
         let topic = catalogue.topics.get(from).filter(|topic| topic.settings.has_retention())?;
-        let age = topic.settings.duration("retention_age")?;
-        let limit = now.0.saturating_sub(i64::try_from(age.as_millis()).ok()?);
+        let age = topic.settings.duration("retention_age").map(|age| age.as_millis() as u64);
+        let age = i64::try_from(age.or(manifest.retention_age_ms)?).ok()?;
+        let since = if is_failover { manifest.taken_ms.saturating_sub(age) } else { i64::MIN };
         let partitions = manifest.partitions.iter().filter(|it| it.topic == topic.id);
-        partitions.filter_map(newest).find(|newest| newest.0 < limit)
+        partitions.filter_map(newest).find(|it| (since..now.0.saturating_sub(age)).contains(&it.0))
     };
     let expired = topics.iter().filter(|(from, _)| expires(from).is_some());
     let expired: Vec<_> = expired.map(|(_, name)| name.as_str()).collect();

@@ -311,3 +311,26 @@ fn a_forwarded_request_is_authorized_as_its_client_and_only_nodes_may_forward() 
     });
     assert_eq!(join.unwrap_err().code(), Code::Unauthenticated);
 }
+
+#[test]
+fn a_client_that_may_only_alter_gets_the_preview_of_all_replicas_and_makes_a_table() {
+    let issuer = Issuer::new();
+    let cluster = start(&issuer, 3);
+    let first = cluster.node(1).rpc_addr();
+    enforce_everywhere(&issuer, &cluster, "p, alice, log, alter\np, alice, log, produce");
+    let mut alice = issuer.client(first, "alice");
+    block_on(alice.produce_once(&log(), batch("one"))).unwrap();
+    let alter = |settings: &[(&str, &str)], force| {
+        let values = settings.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
+        let settings = Some(pb::TopicSettings { values });
+        let request = pb::AlterTopicRequest {
+            name: FIRST_TOPIC.into(),
+            settings,
+            force,
+            ..Default::default()
+        };
+        until_ok("the topic is altered", || block_on(alice.admin().alter_topic(request.clone())));
+    };
+    alter(&[("retention_bytes", "1GiB")], false);
+    alter(&[("cleanup", "compact"), ("key_index", "true")], true);
+}

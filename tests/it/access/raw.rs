@@ -26,7 +26,9 @@ pub const OPEN_TO_THE_KNOWN: [&str; 6] = [
 
 /// Returns whether only nodes may call the method.
 pub fn is_for_nodes(path: &str) -> bool {
-    path.starts_with("/duramen.v1.Peer/") || path == "/duramen.v1.Admin/ListAccessUses"
+    path.starts_with("/duramen.v1.Peer/")
+        || ["/duramen.v1.Admin/ListAccessUses", "/duramen.v1.Admin/ListReplicaExtents"]
+            .contains(&path)
 }
 
 /// Gives the group `other` a position in the topic `log`.

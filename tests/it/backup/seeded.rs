@@ -126,7 +126,7 @@ fn run_seed(seed: u64) {
     restore(
         (&store, &runtime()),
         newest,
-        duramen::backup::restore::RestoreScope { topics: &[], offset_gap: 0 },
+        duramen::backup::restore::RestoreScope { topics: &[], offset_gap: Default::default() },
         &directory,
         &|_, _| {},
     )

@@ -28,6 +28,7 @@ fn leftover_data_does_not_serve_beside_the_cluster_that_it_should_join() {
     let directory = tempfile::tempdir().unwrap();
     Binary::start(directory.path()).stop("TERM");
     let cluster = Cluster::start(1);
+    at(&cluster.node(1).rpc_addr(), "produce log before");
     let seed = cluster.join_addr(1).to_string();
     let log = last_words(&mut serve(directory.path(), &["--join", &seed]));
     assert!(log.contains("belong to another cluster"), "{log}");
@@ -95,7 +96,13 @@ fn a_move_keeps_the_number_of_replicas_and_a_raised_factor_sticks() {
         topic.to_string().matches("\"member\"").count() == 9
     });
     refused(&format!("partition move orders/0 --to n2 --addr {address}"), "from 3 replicas to 1");
-    at(&address, "partition move orders/0 --to n2 --force");
+    for partition in 0..3 {
+        at(&address, &format!("partition move orders/{partition} --to n2 --force"));
+    }
+    assert_eq!(
+        cluster.node(1).cluster().control.catalogue().topics["orders"].replication_factor,
+        3
+    );
 }
 
 #[test]

@@ -179,3 +179,33 @@ fn a_backup_never_has_progress_without_its_data() {
     }
     writer.abort();
 }
+
+#[test]
+fn a_restore_knows_the_nodes_retention_and_the_gaps_of_earlier_restores() {
+    let directory = tempfile::tempdir().unwrap();
+    let url = directory.path().display();
+    let node = TestNode::start();
+    let node = &node.rpc_addr().to_string();
+    for line in
+        ["topic create first", "produce first a", "consume first --group g", "produce first b"]
+    {
+        at(node, line);
+    }
+    for (from, to) in [("first", "second"), ("second", "third")] {
+        at(node, &format!("backup create {url}"));
+        at(node, &format!("restore {url} --into-cluster --topic {from} --as {to} --positions"));
+        at(node, &format!("topic delete {from} --yes"));
+        at(node, &format!("produce {to} c"));
+    }
+    until("the lag leaves both gaps out", || position(node, "g") == (1, 3));
+
+    let age = Some(std::time::Duration::from_secs(1));
+    let strict = TestNode::builder().settings(move |it| it.log.retention_age = age).start();
+    let strict = &strict.rpc_addr();
+    at(strict, "produce log a");
+    until("a younger record has expired", || records(strict, "log").is_empty());
+    refused(
+        &format!("restore {url} --into-cluster --topic second --addr {strict}"),
+        "--no-retention",
+    );
+}

@@ -144,7 +144,10 @@ fn a_restore_can_be_killed_at_each_step() {
         restore(
             (&store, &runtime()),
             manifest,
-            duramen::backup::restore::RestoreScope { topics: &chosen, offset_gap: 0 },
+            duramen::backup::restore::RestoreScope {
+                topics: &chosen,
+                offset_gap: Default::default(),
+            },
             path,
             on_progress,
         )

@@ -61,7 +61,7 @@ fn a_damaged_partition_is_named_and_can_be_given_up() {
     let (code, text) = recover(old, scratch.path(), "--yes");
     assert!(code == 74 && text.contains("--without orders/0"), "{text}");
     let new = cluster_from(|new| {
-        let (code, text) = recover(old, new, "--yes --without orders/0");
+        let (code, text) = recover(old, new, "--yes --without orders/0 --offset-gap 1000000000");
         assert!(code == 0 && text.contains("ALL records") && !text.contains("lowered"), "{text}");
     });
     ask(new.node(1), "produce orders w x y z");
@@ -104,7 +104,11 @@ fn each_partition_and_the_catalogue_come_from_the_best_survivor() {
     });
     ask(skipping.node(1), "produce orders c");
     let unread = ask(skipping.node(1), "consume orders --group billing --format %o%v");
-    assert_eq!(unread, format!("{}c", 1 + OFFSET_MARGIN));
+    let earlier: u64 = unread.strip_suffix('c').unwrap().parse().unwrap();
+    let again = cluster_from(|new| assert_eq!(recover(&stale, new, "--yes").0, 0));
+    ask(again.node(1), "produce orders d");
+    let later = ask(again.node(1), "consume orders --group billing --format %o");
+    assert!(OFFSET_MARGIN < earlier && earlier < later.parse().unwrap(), "{earlier}, then {later}");
 
     let paths = [first, stale];
     let orders_without = |without: &[String]| {

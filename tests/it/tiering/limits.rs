@@ -64,8 +64,7 @@ fn an_open_segment_beyond_retention_bytes_stays_and_the_commands_say_how_to_free
 }
 
 /// Three nodes, and the one that has the only replica of a topic with a limit of 128 KiB, followed by the other two.
-fn cluster_with_small_limit() -> (Cluster, [usize; 3]) {
-    let cluster = Cluster::start(3);
+fn with_small_limit(cluster: Cluster) -> (Cluster, [usize; 3]) {
     cluster.until_healthy();
     let limits = "--set segment_bytes_max=64KiB --set retention_bytes=128KiB";
     typed(cluster.node(1), &format!("topic create t --replication-factor 1 {limits}"));
@@ -84,7 +83,7 @@ fn assert_nothing_is_removed(node: &TestNode) {
 
 #[test]
 fn a_restarted_node_removes_nothing_by_a_limit_that_was_raised_in_its_absence() {
-    let (mut cluster, [host, second, third]) = cluster_with_small_limit();
+    let (mut cluster, [host, second, third]) = with_small_limit(Cluster::start(3));
     cluster.stop_node(host);
     until_ok("the limit is raised", || set(cluster.node(second), "retention_bytes=1GiB"));
     cluster.crash(second);
@@ -99,7 +98,7 @@ fn a_restarted_node_removes_nothing_by_a_limit_that_was_raised_in_its_absence() 
 
 #[test]
 fn a_node_that_is_cut_off_applies_no_limit_until_its_settings_are_confirmed() {
-    let (mut cluster, [host, second, third]) = cluster_with_small_limit();
+    let (mut cluster, [host, second, third]) = with_small_limit(Cluster::start(3));
     cluster.crash(second);
     cluster.crash(third);
     cluster.node(host).until("it has lost the others", |node| {
@@ -108,6 +107,24 @@ fn a_node_that_is_cut_off_applies_no_limit_until_its_settings_are_confirmed() {
     assert_nothing_is_removed(cluster.node(host));
     cluster.restart_unsettled(second);
     cluster.node(host).until("retention runs again", |node| replica(node).start_offset().0 > 0);
+}
+
+#[test]
+fn a_node_that_is_cut_off_applies_no_limit_even_if_its_disk_is_nearly_full() {
+    let mut cluster =
+        Cluster::start_with(0, |it| it.log.reserve_free_bytes = "4MiB".parse().unwrap());
+    for _ in 0..3 {
+        cluster.admit(cluster.builder().sim_disk(&duramen::log::disk::SimDisk::new()).start());
+    }
+    let (mut cluster, [host, second, third]) = with_small_limit(cluster);
+    let disk = cluster.node(host).sim_disk().clone();
+    disk.set_capacity(disk.used_bytes() + (7 << 20));
+    cluster.crash(second);
+    cluster.crash(third);
+    cluster.node(host).until("it has lost the others", |node| {
+        (1..=3).filter(|id| node.cluster().is_there(NodeId(*id))).count() == 1
+    });
+    assert_nothing_is_removed(cluster.node(host));
 }
 
 #[test]

@@ -228,7 +228,7 @@ impl Restores {
                 restores_offsets: true,
                 restores_schemas: true,
                 retry_timeout: Duration::from_secs(10),
-                offset_gap: 0,
+                offset_gap: Default::default(),
             };
             let is_abandoned = chance.below(3) == 0;
             let time = if is_abandoned { up_to(chance, ABANDON_AFTER_MAX) } else { Duration::MAX };

@@ -82,7 +82,9 @@ impl ClusterChunks {
         needs_leader: bool,
     ) -> Result<Self, ClientError> {
         let mut opened = Self { selection, ..Self::new(cluster, target, options, retry_timeout) };
-        if needs_leader && !options.follow && opened.may_be_stale() {
+        // Even a partition's only replica may be outdated, if its node's disk was rolled back.
+        let has_peers = opened.cluster.routes().addresses().len() > 1;
+        if needs_leader && !options.follow && has_peers {
             opened.required_end = loop {
                 match opened.confirmed_end().await {
                     Ok(end) => break Some(end),

@@ -52,10 +52,10 @@ pub enum OptionChange {
     /// Stores the token of a node's data directory, unless one with the same or a higher count is stored.
     DirectoryToken(NodeId, DirectoryToken),
     /// Records the offsets that a partition of a restored topic skips, which do not count as lag.
-    RestoredGap {
+    RestoredGaps {
         topic: TopicId,
         partition: u32,
-        gap: Range<Offset>,
+        gaps: Vec<Range<Offset>>,
     },
 }
 
@@ -111,9 +111,9 @@ impl ClusterOptions {
                     *stored = *token;
                 }
             }
-            OptionChange::RestoredGap { topic, partition, gap } => {
+            OptionChange::RestoredGaps { topic, partition, gaps: own } => {
                 let gaps = &mut self.recoveries.inherited_gaps;
-                gaps.insert(GroupId::partition_of(*topic, *partition).raw(), vec![gap.clone()]);
+                gaps.insert(GroupId::partition_of(*topic, *partition).raw(), own.clone());
                 let ids: BTreeSet<_> = catalogue.topics.values().map(|topic| topic.id).collect();
                 gaps.retain(|group, _| {
                     GroupId::from_raw(*group)
@@ -143,7 +143,7 @@ impl OptionChange {
                 catalogue.check_stores("moves and maintenance", Feature::PlacementOverrides)
             }
             Self::DirectoryToken(..) => catalogue.check_stores("a token", Feature::DirectoryTokens),
-            Self::RestoredGap { .. } => catalogue.check_stores("a gap", Feature::RestoredGaps),
+            Self::RestoredGaps { .. } => catalogue.check_stores("a gap", Feature::RestoredGaps),
             Self::Recovery(_) => Recoveries::check_protocol(catalogue),
             Self::Revocation(_) => {
                 catalogue.check_stores("a revocation list", Feature::SharedRevocations)
@@ -158,9 +158,9 @@ impl OptionChange {
             Self::CopyRate(None) => "quota for copies: delete".into(),
             Self::Placement(change) => change.describe(catalogue),
             Self::Recovery(step) => step.describe(catalogue),
-            Self::RestoredGap { topic, partition, gap } => {
+            Self::RestoredGaps { topic, partition, .. } => {
                 let name = catalogue.name_of(GroupId::partition_of(*topic, *partition));
-                format!("restore {name}: continue at offset {}", gap.end)
+                format!("restore {name}: skip offsets")
             }
             Self::DirectoryToken(node, _) => format!("token of {}", catalogue.node_name(*node)),
             Self::Revocation(list) => format!("revocation list of {}", list.authority),

@@ -339,7 +339,7 @@ impl Backups {
             restores_offsets: true,
             restores_schemas: false,
             retry_timeout: crate::scenario::PATIENCE,
-            offset_gap: 0,
+            offset_gap: Default::default(),
         };
         let progress = ProgressReporter::default();
         match Box::pin(backup::restore_into_cluster(self.store(), &manifest, &target, &progress))
@@ -361,7 +361,7 @@ pub async fn restore_as_node(cluster: &Cluster, node: usize, name: &str, taken: 
         restore(
             (&store, &runtime),
             manifest,
-            duramen::backup::restore::RestoreScope { topics: &[], offset_gap: 0 },
+            duramen::backup::restore::RestoreScope { topics: &[], offset_gap: Default::default() },
             path,
             &|_, _| {},
         )

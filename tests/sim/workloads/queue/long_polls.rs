@@ -45,8 +45,12 @@ async fn find_missed_event(mut queue: Queue, name: &str) -> Result<Option<String
         return Ok(Some("Enqueue".into()));
     };
     for verdict in VERDICTS {
-        let message =
-            pb::SettledMessage { id: id.clone(), verdict: Some(verdict), force: true, ..Default::default() };
+        let message = pb::SettledMessage {
+            id: id.clone(),
+            verdict: Some(verdict),
+            force: true,
+            ..Default::default()
+        };
         let request = pb::SettleRequest { messages: vec![message] };
         if poll_during(queue.clone(), name, queue.settle(request)).await?.is_none() {
             return Ok(Some(format!("{verdict:?}")));

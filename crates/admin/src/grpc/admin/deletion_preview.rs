@@ -4,7 +4,7 @@ use super::AdminService;
 use duramen_api::end_offsets::TIMES_MAX;
 use duramen_api::groups::TopicPartition;
 use duramen_frontends::refusal::Refusal;
-use duramen_metadata::cluster::{Topic, TopicSettings};
+use duramen_metadata::cluster::{PROTOCOL, Topic, TopicSettings};
 use duramen_model::{Clock, DetailedReason, Offset, SystemClock, Timestamp, TopicName};
 use duramen_model::{format_duration, format_size};
 use futures_util::future::join_all;
@@ -19,7 +19,8 @@ const SOON: Duration = Duration::from_secs(10 * 60);
 struct Cleanup {
     age: Duration,
     bytes: u64,
-    compacts: bool,
+    /// The age below which compaction spares records.
+    uncompacted: Duration,
 }
 
 /// What is known about a partition that may have records.
@@ -71,7 +72,8 @@ impl AdminService {
                 .or(bytes)
                 .filter(|_| applies)
                 .unwrap_or(u64::MAX),
-            compacts: settings.asks_compaction(),
+            uncompacted: (settings.for_replica(1, PROTOCOL).compaction())
+                .map_or(Duration::MAX, |compaction| compaction.lag_min.unwrap_or_default()),
         }
     }
 
@@ -90,26 +92,34 @@ impl AdminService {
         let dated = queries.chunks(TIMES_MAX).map(|chunk| self.end_offsets.extents(chunk.to_vec()));
         let dated = join_all(dated).await;
         // A node knows only the size of its own files, so that of a tiered partition stays unknown.
-        let mut sizes = BTreeMap::<u32, u64>::new();
+        let mut sizes = BTreeMap::<u32, Vec<u64>>::new();
         if with_sizes && !topic.settings.is_tiered() {
             let nodes = self.replica_extents(name, topic).await.into_iter();
             for replica in nodes.flat_map(|(_, replicas)| replicas.unwrap_or_default()) {
-                let largest = sizes.entry(replica.partition).or_default();
-                *largest = replica.bytes.max(*largest);
+                sizes.entry(replica.partition).or_default().push(replica.bytes);
             }
         }
-        let contents =
-            queries.iter().zip(dated.into_iter().flatten()).map(|((at, _), extent)| Contents {
+        let dated = queries.iter().zip(dated.into_iter().flatten());
+        // A partition that has only a gap reports the requested offset as its end.
+        let dated = dated.filter(|((_, start), extent)| {
+            extent.is_none_or(|it| it.time.is_some() || Some(it.end_for(false)) != *start)
+        });
+        let contents = dated.map(|((at, _), extent)| {
+            // A majority of the replicas includes one that has all committed records.
+            let replicas = topic.partitions[at.partition as usize].replicas.len();
+            let sizes = sizes.get(&at.partition).filter(|sizes| sizes.len() > replicas / 2);
+            Contents {
                 oldest: extent.and_then(|it| it.time),
-                bytes: sizes.get(&at.partition).copied(),
-            });
+                bytes: sizes.and_then(|it| it.iter().copied().max()),
+            }
+        });
         contents.collect()
     }
 }
 
 impl Cleanup {
     fn is_stricter_than(self, other: Self) -> bool {
-        self.age < other.age || self.bytes < other.bytes || self.compacts && !other.compacts
+        self.age < other.age || self.bytes < other.bytes || self.uncompacted < other.uncompacted
     }
 }
 
@@ -149,7 +159,7 @@ fn describe_losses(
         add(large.len(), format!("would keep {limit}, and the largest has {largest}"));
         unknown = unknown.max(contents.len() - sizes.count());
     }
-    if after.compacts && !before.compacts {
+    if after.uncompacted < before.uncompacted {
         add(contents.len(), "would keep only the newest record of each key".into());
     }
     add(unknown, "could not be examined, and may lose records".into());
@@ -161,15 +171,22 @@ mod tests {
     use super::*;
 
     const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-    const UNLIMITED: Cleanup = Cleanup { age: Duration::MAX, bytes: u64::MAX, compacts: false };
+    const UNLIMITED: Cleanup =
+        Cleanup { age: Duration::MAX, bytes: u64::MAX, uncompacted: Duration::MAX };
 
     #[test]
     fn only_limits_that_the_records_exceed_are_reported() {
         let now = Timestamp(3 * DAY.as_millis() as i64);
         let known = [Contents { oldest: Some(Timestamp(0)), bytes: Some(2048) }];
         let losses = |after| describe_losses(UNLIMITED, after, &known, now);
-        assert_eq!(losses(Cleanup { age: 7 * DAY, bytes: 4096, compacts: false }), [""; 0]);
-        assert_eq!(losses(Cleanup { age: 2 * DAY, bytes: 1024, compacts: true }).len(), 3);
+        assert_eq!(
+            losses(Cleanup { age: 7 * DAY, bytes: 4096, uncompacted: Duration::MAX }),
+            [""; 0]
+        );
+        assert_eq!(
+            losses(Cleanup { age: 2 * DAY, bytes: 1024, uncompacted: Duration::ZERO }).len(),
+            3
+        );
     }
 
     #[test]

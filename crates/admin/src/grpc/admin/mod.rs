@@ -487,6 +487,13 @@ impl pb::admin_server::Admin for AdminService {
         Ok(Response::new(self.local_uses().await?))
     }
 
+    async fn list_replica_extents(
+        &self,
+        request: Request<pb::DescribeTopicRequest>,
+    ) -> GrpcResult<pb::ReplicaExtents> {
+        Ok(Response::new(self.local_extents(&request.into_inner().name)?))
+    }
+
     async fn get_access(
         &self,
         request: Request<pb::GetAccessRequest>,

@@ -63,7 +63,7 @@ impl AdminService {
                 ))
             })?;
             for replica in replicas {
-                starts.entry(replica.partition).or_default().insert(replica.start);
+                starts.entry(replica.partition).or_default().insert(Offset(replica.start));
             }
         }
         let uneven = starts.into_iter().filter(|(_, starts)| starts.len() > 1);

@@ -117,7 +117,14 @@ impl pb::restores_server::Restores for RestoresService {
         let topic = TopicId(args.topic_id);
         let partition = args.partition;
         let start = Offset(args.deleted_before);
-        let gap = Offset(args.end.saturating_sub(args.gap))..Offset(args.end);
+        let gaps = args
+            .earlier_gaps
+            .clone()
+            .into_iter()
+            .chain([(args.end.saturating_sub(args.gap), args.end)]);
+        let mut gaps: Vec<_> = gaps.map(|(start, end)| Offset(start)..Offset(end)).collect();
+        gaps.retain(|gap| !gap.is_empty());
+        gaps.sort_by_key(|gap| gap.end);
         let control = &self.admin.view.control;
         let term = || unfilled_term(&control.catalogue_with_restoring(), topic, partition);
         let term_before = term();
@@ -138,8 +145,8 @@ impl pb::restores_server::Restores for RestoresService {
             // This step gets no audit log entry, because the entries for the start and the end of the restore already
             // cover all its partitions.
             let filled = async {
-                if !gap.is_empty() && control.catalogue().supports(Feature::RestoredGaps) {
-                    let change = OptionChange::RestoredGap { topic, partition, gap };
+                if !gaps.is_empty() && control.catalogue().supports(Feature::RestoredGaps) {
+                    let change = OptionChange::RestoredGaps { topic, partition, gaps };
                     control.change_option(None, change).await?;
                 }
                 Ok::<_, Refusal>(control.change_for(caller.auth.on_behalf(), step).await?)

@@ -527,6 +527,7 @@ unscripted! {
     finish_upgrade: FinishUpgradeRequest -> FinishUpgradeResponse;
     check_upgrade: CheckUpgradeRequest -> UpgradeCheck;
     list_access_uses: ListAccessUsesRequest -> AccessUses;
+    list_replica_extents: DescribeTopicRequest -> ReplicaExtents;
     get_access: GetAccessRequest -> AccessState;
     change_access: ChangeAccessRequest -> AccessState;
     test_access: TestAccessRequest -> TestAccessResponse;

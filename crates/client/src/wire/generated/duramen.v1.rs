@@ -3027,6 +3027,22 @@ pub struct UpgradeObstacle {
     #[prost(string, repeated, tag = "2")]
     pub commands: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
+/// The responding node's replicas of one topic.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReplicaExtents {
+    #[prost(message, repeated, tag = "1")]
+    pub replicas: ::prost::alloc::vec::Vec<ReplicaExtent>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplicaExtent {
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    #[prost(uint64, tag = "2")]
+    pub start: u64,
+    /// The size of the replica's own files.
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListAccessUsesRequest {}
 /// How clients have used a node since it started, as far as the rules of protocol 18 could affect that.
@@ -3304,7 +3320,7 @@ pub struct HoldRequest {
     /// A hash of the backup's URL. The node remembers it with HOLD_STEP_FINISH, and otherwise answers `knows_location`.
     #[prost(fixed64, tag = "9")]
     pub location: u64,
-    /// For HOLD_STEP_CHECK: true makes the node delay acknowledgements, for at most two seconds. False ends that, and fails
+    /// For HOLD_STEP_CHECK: true makes the node delay acknowledgements, for at most five seconds. False ends that, and fails
     /// if the delay has ended earlier.
     #[prost(bool, optional, tag = "10")]
     pub delays_acks: ::core::option::Option<bool>,
@@ -3337,6 +3353,9 @@ pub struct HoldResponse {
     /// Whether the node has taken part in a backup to the request's `location`.
     #[prost(bool, tag = "10")]
     pub knows_location: bool,
+    /// The node's `log.retention_age`, if it has one.
+    #[prost(uint64, optional, tag = "11")]
+    pub retention_age_ms: ::core::option::Option<u64>,
 }
 /// The ids of the latest backup cuts that a node has seen. They reveal a disk that was restored from a copy, because it
 /// lacks the cuts taken after the copy.
@@ -3790,6 +3809,17 @@ pub mod admin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
+        /// Only for nodes, which call it on each other for AlterTopic.
+        pub async fn list_replica_extents(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeTopicRequest>,
+        ) -> std::result::Result<tonic::Response<super::ReplicaExtents>, tonic::Status> {
+            let request = crate::wire::unary::erase(request.into_request());
+            let path = "/duramen.v1.Admin/ListReplicaExtents";
+            let method = GrpcMethod::new("duramen.v1.Admin", "ListReplicaExtents");
+            let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
+            crate::wire::unary::decode_response(response)
+        }
         /// Returns the access policy, and whether it is enforced.
         pub async fn get_access(
             &mut self,
@@ -4129,6 +4159,11 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::ListAccessUsesRequest>,
         ) -> std::result::Result<tonic::Response<super::AccessUses>, tonic::Status>;
+        /// Only for nodes, which call it on each other for AlterTopic.
+        async fn list_replica_extents(
+            &self,
+            request: tonic::Request<super::DescribeTopicRequest>,
+        ) -> std::result::Result<tonic::Response<super::ReplicaExtents>, tonic::Status>;
         /// Returns the access policy, and whether it is enforced.
         async fn get_access(
             &self,
@@ -4525,6 +4560,19 @@ pub mod admin_server {
                     let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::list_access_uses(service, request),
+                    );
+                    let options = crate::wire::unary::ServerOptions {
+                        accept_compression: self.accept_compression_encodings,
+                        send_compression: self.send_compression_encodings,
+                        request_bytes_max: self.max_decoding_message_size,
+                        response_bytes_max: self.max_encoding_message_size,
+                    };
+                    crate::wire::unary::serve(handler, options, req)
+                }
+                "/duramen.v1.Admin/ListReplicaExtents" => {
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                        self.inner.clone(),
+                        |service, request| <T as Admin>::list_replica_extents(service, request),
                     );
                     let options = crate::wire::unary::ServerOptions {
                         accept_compression: self.accept_compression_encodings,
@@ -8590,7 +8638,7 @@ pub struct BeginRestoreRequest {
     #[prost(uint64, tag = "6")]
     pub term: u64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FillPartitionRequest {
     #[prost(uint32, tag = "1")]
     pub topic_id: u32,
@@ -8610,6 +8658,9 @@ pub struct FillPartitionRequest {
     /// The number of offsets just before `end` that stay unused, because lost records may have had them.
     #[prost(uint64, tag = "7")]
     pub gap: u64,
+    /// The gaps of earlier restores and recoveries, as the first offset of each to the offset after it.
+    #[prost(map = "uint64, uint64", tag = "8")]
+    pub earlier_gaps: ::std::collections::HashMap<u64, u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FillPartitionResponse {

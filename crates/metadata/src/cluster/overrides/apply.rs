@@ -2,6 +2,7 @@
 //! it replays the controller's log, so the results must never change once they are released.
 
 use super::{NodeMaintenance, PartitionPin, PinState, PlacementChange, PlacementOverrides};
+use crate::cluster::acknowledged_copies;
 use crate::cluster::apply::not_now;
 use crate::cluster::catalogue::{Catalogue, NodeState, Placement, ReplicaState, Topic};
 use crate::cluster::command::{Command, Rejection, RejectionKind};
@@ -19,11 +20,12 @@ impl PlacementOverrides {
         match change {
             PlacementChange::Move { group, target } => {
                 self.start_move(catalogue, *group, target)?;
-                self.adopt_factor(catalogue, *group);
+                self.adopt_factor(catalogue, *group, |old, new| new > old);
             }
             PlacementChange::CancelMove { group } => {
+                let cancelled = self.pins.get(group).map(|pin| pin.target.len() as u32);
                 self.cancel_move(catalogue, *group)?;
-                self.adopt_factor(catalogue, *group);
+                self.adopt_factor(catalogue, *group, |old, _| Some(old) == cancelled);
             }
             PlacementChange::Release { group } => {
                 self.pins.remove(group);
@@ -125,8 +127,14 @@ impl PlacementOverrides {
     }
 
     /// If all partitions of the topic of `group` are pinned to the same number of nodes, makes that number the topic's
-    /// replication factor. This is how Kafka's tools change a factor, and added partitions must get it too.
-    fn adopt_factor(&self, catalogue: &mut Catalogue, group: u64) {
+    /// replication factor. This is how Kafka's tools raise a factor, and added partitions must get it too. `is_wanted`
+    /// judges the old and the new factor.
+    fn adopt_factor(
+        &self,
+        catalogue: &mut Catalogue,
+        group: u64,
+        is_wanted: impl Fn(u32, u32) -> bool,
+    ) {
         let Ok((name, topic, _)) = find_partition(catalogue, group) else { return };
         if !catalogue.supports(Feature::FactorFollowsMoves) || is_internal(name, topic) {
             return;
@@ -135,7 +143,10 @@ impl PlacementOverrides {
         let Some(factor) = count_of(group) else { return };
         let mut groups =
             (0..topic.partitions.len() as u32).map(|it| GroupId::partition_of(topic.id, it));
-        if groups.all(|group| count_of(group.raw()) == Some(factor)) {
+        if is_wanted(topic.replication_factor, factor)
+            && topic.settings.copies_min(factor) <= acknowledged_copies(factor)
+            && groups.all(|group| count_of(group.raw()) == Some(factor))
+        {
             catalogue.topics.entry(name.clone()).and_modify(|it| it.replication_factor = factor);
         }
     }
