@@ -66,6 +66,25 @@ pub struct ClusterRestoreOptions {
     pub retry_timeout: Duration,
 }
 
+impl ClusterRestoreOptions {
+    /// Returns the running cluster's `log.retention_age`, which applies to restored topics that have none of their own.
+    ///
+    /// # Errors
+    /// Fails if no node responds, or the caller may not restore topics.
+    pub async fn default_retention_ms(&self) -> Result<Option<u64>, BackupError> {
+        let mut nodes = TargetClusterConnections::new(self);
+        let began = Instant::now();
+        loop {
+            match nodes.describe(Vec::new()).await {
+                Err(BackupError::Interrupted { .. }) if began.elapsed() < self.retry_timeout => {
+                    sleep(RETRY_DELAY).await;
+                }
+                state => return Ok(state?.retention_age_ms),
+            }
+        }
+    }
+}
+
 /// The result of a restore into a running cluster.
 #[derive(Debug, Serialize)]
 pub struct RestoredTopics {

@@ -10,11 +10,8 @@ use duramen::backup::{
     ClusterRestoreOptions, Manifest, ProgressReporter, RestoredTopic, restore_into_cluster,
 };
 use duramen_api::schemas;
-use duramen_client::wire::pb::duramen::v1::ClusterStatusRequest;
-use duramen_client::{Client, ClientOptions};
 use duramen_commands::support::stdout;
 use duramen_commands::{Failure, FailureClass};
-use duramen_metadata::cluster::TopicSettings;
 use duramen_metadata::cluster::UNLIMITED;
 use duramen_model::escape::one_line;
 use duramen_model::{AUDIT_TOPIC, FIRST_TOPIC, Timestamp, TopicName, format_size};
@@ -35,9 +32,6 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
     }
     let (addresses, options) = args.cluster.nodes().await?;
     let mut manifest = args.load_manifest(store).await?;
-    if let Some(age_ms) = default_retention_ms(&addresses, &options).await {
-        manifest.retention_age_ms = age_ms;
-    }
     let names = if args.all_topics {
         user_topics(&manifest, args.force)?
     } else {
@@ -53,10 +47,6 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
         .into_iter()
         .map(|from| (from.clone(), args.new_name.clone().unwrap_or(from)))
         .collect();
-    args.check(&manifest, &topics)?;
-    if !args.no_retention {
-        note_retention(&manifest, &topics);
-    }
     let is_copy = topics.iter().any(|(from, name)| from != name);
     let target = ClusterRestoreOptions {
         addresses,
@@ -68,6 +58,11 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
         restores_schemas: !args.no_schemas,
         retry_timeout: RETRY_TIMEOUT,
     };
+    manifest.retention_age_ms = target.default_retention_ms().await.map_err(backup_failure)?;
+    args.check(&manifest, &target.topics)?;
+    if !args.no_retention {
+        note_retention(&manifest, &target.topics);
+    }
     let progress = ProgressReporter::default();
     let restored = with_progress(
         &progress,
@@ -107,18 +102,6 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
     }
     stdout::write_text(&text)?;
     check_groups(&restored.omitted_groups)
-}
-
-/// Returns the running cluster's `log.retention_age`, or `None` if no node tells it. The restore reports that error.
-async fn default_retention_ms(
-    addresses: &[String],
-    options: &ClientOptions,
-) -> Option<Option<u64>> {
-    let client = Client::connect(addresses.first()?, options.clone()).await.ok()?;
-    let mut status = client.admin().cluster_status(ClusterStatusRequest {}).await.ok()?;
-    let age = status.shared_settings.remove("log.retention_age")?;
-    let age = TopicSettings([("retention_age".into(), age.replace('"', ""))].into());
-    Some(age.duration("retention_age").map(|age| age.as_millis() as u64))
 }
 
 /// Fails if the committed offsets of some groups were rejected, because those groups would start at another position.

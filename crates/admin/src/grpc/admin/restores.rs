@@ -82,6 +82,7 @@ impl pb::restores_server::Restores for RestoresService {
             topics: found
                 .map(|(name, topic)| describe_restoring_topic(catalogue, &alive, name, topic))
                 .collect(),
+            retention_age_ms: self.admin.default_retention.0.map(|age| age.as_millis() as u64),
         }))
     }
 

@@ -8600,6 +8600,9 @@ pub struct RestoreState {
     /// The requested topics that exist, whether hidden or not.
     #[prost(message, repeated, tag = "2")]
     pub topics: ::prost::alloc::vec::Vec<RestoringTopic>,
+    /// The node's `log.retention_age`, if it has one.
+    #[prost(uint64, optional, tag = "3")]
+    pub retention_age_ms: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoringTopic {
