@@ -33,7 +33,7 @@ pub(crate) struct ProducerExpiry {
     marks: VecDeque<(Offset, Duration)>,
     forgotten_before: Offset,
     retry_window: RetryWindow,
-    /// On a leader, the offset from which on no producer is forgotten for lack of memory.
+    /// The offset from which on no producer is forgotten for lack of memory.
     protected_from: Option<Offset>,
 }
 

@@ -237,6 +237,33 @@ fn a_leader_without_memory_rejects_new_producers_while_the_oldest_may_retry() {
 }
 
 #[test]
+fn a_full_table_rejects_new_producers_while_the_oldest_may_retry() {
+    let mut expiry = ProducerExpiry::new(&MemoryPool::default());
+    let mut sequences = ProducerSequenceTracker::default();
+    let capacity = sequences.committed.free_places();
+    for count in [0, capacity, 0] {
+        add_producers(&mut sequences, count);
+        expiry.protect_retries(&mut sequences, true, Duration::ZERO);
+    }
+    let newcomer = facts(capacity as i64, 0, 0, 1);
+    assert!(refused(&sequences.plain(&newcomer), "no room for another producer"));
+    expiry.protect_retries(&mut sequences, true, RETRY_AGE_MAX);
+    assert_eq!(sequences.plain(&newcomer), BatchAdmissionDecision::New);
+}
+
+#[test]
+fn a_follower_without_memory_keeps_the_producers_that_may_retry() {
+    let mut expiry = ProducerExpiry::new(&MemoryPool::new(1000 * PRODUCER_MEMORY_BYTES));
+    let mut sequences = ProducerSequenceTracker::default();
+    for count in [0, 1010] {
+        add_producers(&mut sequences, count);
+        expiry.protect_retries(&mut sequences, false, Duration::ZERO);
+        expiry.charge(&mut sequences);
+    }
+    assert!(remembers(&sequences, 0));
+}
+
+#[test]
 fn a_large_table_is_saved_only_when_the_log_has_grown_in_proportion() {
     let mut sequences = ProducerSequenceTracker::default();
     add_producers(&mut sequences, 1100);

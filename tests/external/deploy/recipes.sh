@@ -55,6 +55,8 @@ renders wait-for-certificate --set tls.enabled=true,tls.issuerRef.name=ca || fai
 ! renders 'p, backup' --set 'tls.enabled=true,access.policy={x}' || fail "a client named backup may read without backups"
 renders '"acl","add","backup"' -f tests/external/deploy/buckets.yaml || fail "the backup job lacks its ACLs"
 isolated python3 tests/external/deploy/own_secrets.py
+renders 'requiredDuringScheduling.*kubernetes.io/hostname' || fail "all replicas can be on one machine"
+! renders requiredDuringScheduling --set sharedMachines=true || fail "the chart cannot run on one machine"
 renders 'successThreshold: 6$' || fail "a rolling restart does not pause"
 renders '/readyz?caught_up' || fail "a pod is ready before it has caught up"
 renders DURAMEN_HEALTH_CAUGHT_UP --set tls.enabled=true || fail "with TLS, a pod is ready before it has caught up"

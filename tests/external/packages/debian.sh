@@ -68,6 +68,8 @@ start() {
 
 current=$(echo "$dist"/*.deb)
 dpkg -i "${1:-$current}" >/dev/null || fail "the package cannot be installed"
+[ $# -gt 0 ] || [ ! -L /etc/systemd/system/multi-user.target.wants/duramen.service ] ||
+  fail "the package starts a node before it is configured"
 start
 duramen produce log 'before the upgrade' 2>/dev/null
 stop_node

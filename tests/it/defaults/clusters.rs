@@ -3,6 +3,7 @@
 use super::{at, ends, records, refused};
 use crate::harness::binary::{Binary, serve};
 use crate::harness::cluster::BinaryCluster;
+use crate::harness::kill::can_kill;
 use duramen::testing::{Cluster, TestNode, until};
 use serde_json::Value;
 use std::path::Path;
@@ -168,4 +169,23 @@ fn a_node_stops_voting_once_a_newer_copy_of_its_directory_has_spoken() {
         .unwrap();
     until("the node records it", || stale.data_dir().join("ROLLED_BACK").exists());
     at(&cluster.node(1).rpc_addr(), "produce log one");
+}
+
+#[test]
+fn a_file_system_that_cannot_sync_directories_needs_a_weaker_durability() {
+    if !can_kill("directories without syncs") {
+        return;
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path();
+    let in_shared_folder = |flags: &[&str]| {
+        let node = serve(data, flags);
+        let mut strace = Command::new("strace");
+        strace.args(["-D", "-f", "-qq", "-o", "/dev/null", "--inject=fsync:error=EINVAL", "-P"]);
+        strace.arg(data).arg(node.get_program()).args(node.get_args());
+        strace
+    };
+    let log = last_words(&mut in_shared_folder(&[]));
+    assert!(log.contains("cannot sync directories"), "{log}");
+    Binary::start_as(data, &mut in_shared_folder(&["--durability", "os"])).stop("TERM");
 }

@@ -2,7 +2,9 @@
 
 use super::*;
 use crate::harness::binary::{Binary, serve};
+use duramen::testing::Cluster;
 use std::fs;
+use std::path::Path;
 
 #[test]
 fn nothing_goes_below_the_mount_point_of_a_missing_disk() {
@@ -45,4 +47,23 @@ fn the_start_says_why_a_directory_cannot_be_written() {
     let line =
         node.until_logged(&log, "the object store cannot be used; no record moves there meanwhile");
     assert!(line.to_string().contains(&format!("ReadWritePaths={}", store.display())), "{line}");
+}
+
+#[test]
+fn a_node_without_the_mount_does_not_mark_its_own_disk() {
+    let [own, shared] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let has = |store: &Path, prefix: &str| {
+        let clusters = fs::read_dir(store).unwrap().flatten();
+        let mut files = clusters.flat_map(|it| fs::read_dir(it.path())).flatten().flatten();
+        files.any(|file| file.file_name().to_string_lossy().starts_with(prefix))
+    };
+    let mut cluster = Cluster::start(1);
+    for store in [&own, &shared, &shared, &shared] {
+        let url = store.path().to_str().unwrap().parse().unwrap();
+        cluster.admit(cluster.builder().settings(|it| it.store.url = Some(url)).start());
+    }
+    cluster.node(2).until("a store is marked", |node| {
+        node.cluster().control.catalogue().store_marker().is_some()
+    });
+    assert_eq!([&own, &shared].map(|store| has(store.path(), "marker-")), [false, true]);
 }
