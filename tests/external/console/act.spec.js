@@ -53,7 +53,7 @@ test("change and delete a topic", async ({ page, nodes }) => {
   const { press, type, sees, fails } = user(page);
   const open = await guarded(page, nodes);
   const described = () => JSON.parse(nodes.run("topic describe orders --json"));
-  nodes.run("topic alter orders --set retention_age=7d --set retention_bytes=1GiB");
+  nodes.run("topic alter orders --set retention_age=3650d --set retention_bytes=1GiB");
   nodes.run("acl add alice orders describe");
   await open("topic?topic=orders");
   await press("Change");
