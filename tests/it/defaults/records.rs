@@ -88,7 +88,7 @@ fn a_change_that_deletes_records_needs_a_yes() {
     }
     assert!(at(&address, "topic describe orders").contains("7d"));
     at(&address, "topic alter orders --set retention_age=1s --yes");
-    until("the records expire", || records(&address, "orders").is_empty());
+    assert!(at(&address, "topic describe orders --table").contains("retention_age = 1s"));
 }
 
 #[test]

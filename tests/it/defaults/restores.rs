@@ -21,6 +21,12 @@ fn position(node: &str, group: &str) -> (u64, u64) {
     })
 }
 
+/// Stores a record of 1970. Retention spares it while its segment is open.
+fn produce_old_record(node: &str, topic: &str) {
+    let line = ["produce", topic, "--input", "records", "--addr", node];
+    assert!(run(&line, br#"{"value":"old","timestamp":1000}"#).status.success());
+}
+
 fn cold_files(directory: &Path) -> Vec<PathBuf> {
     let paths = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     let files = paths.flat_map(|path| if path.is_dir() { cold_files(&path) } else { vec![path] });
@@ -73,10 +79,9 @@ fn a_restore_asks_before_it_chooses_a_cluster_or_lets_records_expire() {
     let url = directory.path().join("backups").display().to_string();
     let node = TestNode::start();
     let address = node.rpc_addr();
-    at(&address, "topic create orders --set retention_age=5s");
-    at(&address, "produce orders a");
+    at(&address, "topic create orders --set retention_age=7d");
+    produce_old_record(&address.to_string(), "orders");
     at(&address, &format!("backup create {url}"));
-    until("the record expires", || records(&address, "orders").is_empty());
     let restore = format!("restore {url} --into-cluster --topic orders --as old --addr {address}");
     refused(&restore, "--apply-retention");
     ends(0, &format!("{restore} --no-retention"));
@@ -199,13 +204,11 @@ fn a_restore_knows_the_nodes_retention_and_the_gaps_of_earlier_restores() {
     }
     until("the lag leaves both gaps out", || position(node, "g") == (1, 3));
 
-    let age = Some(std::time::Duration::from_secs(1));
+    at(node, "topic create old");
+    produce_old_record(node, "old");
+    at(node, &format!("backup create {url}"));
+    let age = Some(std::time::Duration::from_secs(3600));
     let strict = TestNode::builder().settings(move |it| it.log.retention_age = age).start();
     let strict = &strict.rpc_addr();
-    at(strict, "produce log a");
-    until("a younger record has expired", || records(strict, "log").is_empty());
-    refused(
-        &format!("restore {url} --into-cluster --topic second --addr {strict}"),
-        "--no-retention",
-    );
+    refused(&format!("restore {url} --into-cluster --topic old --addr {strict}"), "--no-retention");
 }

@@ -108,9 +108,10 @@ fn opens_whole_and_loses_nothing(nodes: &[Binary], fixture: &Path) {
         }
         assert_kept(node, fixture);
     }
-    let alter = ["topic", "alter", "windows", "--set", "retention_age=1s", "--addr", &node.rpc];
+    let alter =
+        ["topic", "alter", "windows", "--set", "retention_age=1s", "-y", "--addr", &node.rpc];
     let warned = String::from_utf8(run(&alter, b"").stderr).unwrap();
-    assert!(warned.contains("duramen topic alter windows --yes --set cleanup=compact"), "{warned}");
+    assert!(warned.contains("duramen topic alter windows --set cleanup=compact"), "{warned}");
 }
 
 #[test]
