@@ -66,7 +66,7 @@ def generate(rng: random.Random, package: str) -> ProtoFile:
 
 
 def disagrees(writer: str, reader: str) -> bool:
-    """Whether a client departs from Java's rule for messages after a map. See docs/dev/feature-details.md."""
+    """Whether a client departs from Java's rule for messages after a map. See docs/reference/schema-registry.md."""
     if writer == "Python with normalize.schemas":
         return True
     if writer == "JavaScript":
@@ -218,7 +218,7 @@ def check(duramen: str, tools: Path, directory: Path) -> None:
             of_writer = names[number * len(messages) : (number + 1) * len(messages)]
             misread = {wrote: read for wrote, read in zip(messages, of_writer, strict=True) if wrote != read}
             if disagrees(writer, reader):
-                assert misread, f"{reader} now reads what {writer} writes: update docs/dev/feature-details.md"
+                assert misread, f"{reader} now reads what {writer} writes: update docs/reference/schema-registry.md"
                 assert set(misread) <= after_map, (writer, reader, misread)
             else:
                 assert not misread, (writer, reader, misread)

@@ -1,5 +1,5 @@
 //! Prevents an older client's delayed `EndTxn` from ending the next transaction. The request is only accepted on a
-//! connection that was used in the open transaction. `docs/dev/request-details.md` describes the check.
+//! connection that was used in the open transaction. `docs/build/transactions.md` describes the check.
 
 use duramen_model::{Clock, LogThrottle};
 use parking_lot::Mutex;
