@@ -2,14 +2,10 @@
 
 use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::connect::HttpConnector;
-use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::ring;
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::{self, PemObject};
 use rustls::{ClientConfig, RootCertStore};
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,22 +42,4 @@ pub fn connector(
     http.set_nodelay(true);
     http.set_connect_timeout(Some(CONNECT_TIMEOUT));
     Ok(builder.https_or_http().enable_http1().wrap_connector(http))
-}
-
-/// Returns rustls's usual verifier, with the CAs in a PEM file.
-pub(crate) fn ca_file_verifier(file: &Path) -> io::Result<Arc<dyn ServerCertVerifier>> {
-    let failed = |error| match error {
-        pem::Error::Io(error) => error,
-        error => io::Error::other(error),
-    };
-    let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_file_iter(file).map_err(failed)? {
-        roots.add(certificate.map_err(failed)?).map_err(io::Error::other)?;
-    }
-    if roots.is_empty() {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "it holds no certificate in PEM"));
-    }
-    let provider = ring::default_provider().into();
-    let verifier = WebPkiServerVerifier::builder_with_provider(roots.into(), provider).build();
-    Ok(verifier.map_err(io::Error::other)?)
 }

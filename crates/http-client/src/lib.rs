@@ -1,9 +1,11 @@
 //! An HTTP or HTTPS client for a single server that is not a duramen node: the origin server behind an edge cache,
 //! another schema registry, or an identity provider. Start with `SingleHostHttpClient`. The object store shares
-//! only its `connector`. This crate is internal to duramen.
+//! its `connector` and its verifier. This crate is internal to duramen.
 
+mod ca_file;
 mod connector;
 
+pub use ca_file::{CaFileServerCertVerifier, is_ca};
 pub use connector::{Connector, connector};
 
 use bytes::Bytes;
@@ -16,6 +18,7 @@ use hyper_util::client::legacy::{self, Client};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The maximum number of idle connections that are kept for later requests.
@@ -60,7 +63,8 @@ impl SingleHostHttpClient {
     /// # Errors
     /// Fails if the CA certificates cannot be read.
     pub fn new(address: Uri, ca_file: Option<&Path>) -> io::Result<Self> {
-        let verifier = ca_file.map(connector::ca_file_verifier).transpose()?;
+        let verifier = ca_file.map(CaFileServerCertVerifier::read).transpose()?;
+        let verifier = verifier.map(|it| Arc::new(it) as _);
         let connector = connector(verifier, address.scheme() == Some(&Scheme::HTTPS))?;
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())

@@ -31,7 +31,7 @@ pub use options::{Secret, StoreOptions};
 pub use retry::Patience;
 pub use s3::is_endpoint;
 pub use store::{Object, Store};
-pub use tls::{CaFileServerCertVerifier, REISSUE_ADVICE, outdated_certificate};
+pub use tls::{REISSUE_ADVICE, outdated_certificate};
 pub use upload::Upload;
 pub use xml::listing_page;
 

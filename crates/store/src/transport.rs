@@ -2,9 +2,9 @@
 
 use crate::error::{BackendError, StoreErrorKind, sources};
 use crate::retry::current_idle_timeout;
-use crate::{CaFileServerCertVerifier, READ_BYTES_MAX, tls};
+use crate::{READ_BYTES_MAX, tls};
 use bytes::Bytes;
-use duramen_http_client::{Connector, connector};
+use duramen_http_client::{CaFileServerCertVerifier, Connector, connector};
 use http::Response;
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt;
@@ -40,7 +40,11 @@ pub(crate) struct ObjectStoreHttpClient(Client<Connector, ProgressTrackingBody>)
 impl ObjectStoreHttpClient {
     /// Creates an HTTP client. If `needs_tls` is false, this succeeds even on a machine without trusted CAs.
     pub fn new(ca_file: Option<&Path>, needs_tls: bool) -> io::Result<Self> {
-        let verifier = ca_file.map(CaFileServerCertVerifier::read).transpose()?;
+        let read = |file: &Path| {
+            let verifier = CaFileServerCertVerifier::read(file);
+            verifier.map_err(|reason| io::Error::other(format!("{}: {reason}", file.display())))
+        };
+        let verifier = ca_file.map(read).transpose()?;
         let connector = connector(verifier.map(|it| Arc::new(it) as _), needs_tls)?;
         let client = Client::builder(TokioExecutor::new())
             .pool_timer(TokioTimer::new())

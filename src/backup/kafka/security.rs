@@ -3,9 +3,10 @@
 use super::encrypted_key;
 use super::properties::{self, Properties, jaas_options};
 use super::{KafkaError, KafkaFault};
+use duramen_http_client::CaFileServerCertVerifier;
 use duramen_metadata::access::scram::Scram;
 use duramen_model::decode_text;
-use duramen_store::{CaFileServerCertVerifier, outdated_certificate};
+use duramen_store::outdated_certificate;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};

@@ -11,13 +11,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 /// The maximum number of keys in one set.
-pub(super) const KEYS_MAX: usize = 64;
+pub(super) const KEYS_MAX: usize = 256;
 /// The minimum length of an HS256 secret, in bytes. It equals the length of a SHA-256 hash.
 const SECRET_BYTES: usize = 32;
 /// The RSA modulus sizes that ring supports for verification.
 const MODULUS_BYTES: std::ops::RangeInclusive<usize> = 256..=1024;
 const EXPONENT_BYTES_MAX: usize = 4;
-const KEYS_BYTES_MAX: usize = 64 << 10;
+/// Some providers keep their old keys in the set, each with its certificate.
+const KEYS_BYTES_MAX: usize = 256 << 10;
 pub(super) const KID_CHARS_MAX: usize = 64;
 
 /// A JSON Web Key.

@@ -152,7 +152,9 @@ pub enum TokenError {
     #[error("{THE_TOKEN} is an ID, logout or refresh token: send the access token instead")]
     NoAccessToken,
     /// The subject is not a valid name.
-    #[error("{THE_TOKEN}'s subject is not a valid name")]
+    #[error(
+        "{THE_TOKEN}'s subject is not a valid name: it is too long, or has a comma, a quote or #"
+    )]
     Subject,
 }
 
@@ -429,7 +431,11 @@ impl TokenKeys {
     }
 
     /// Returns the keys whose `kid` matches the token's. If there is no such key, returns the keys without a `kid`.
+    /// OpenID Connect lets a provider omit the `kid` from a token although its key has one.
     fn candidates(&self, head: &UnverifiedJwtHeader) -> Vec<&VerificationKey> {
+        if self.is_provider && head.kid.is_none() {
+            return self.keys.iter().collect();
+        }
         let with_kid = |kid: &Option<String>| -> Vec<&VerificationKey> {
             self.keys.iter().filter(|key| key.kid == *kid).collect()
         };

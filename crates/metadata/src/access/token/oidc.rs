@@ -160,6 +160,26 @@ mod tests {
     }
 
     #[test]
+    fn a_large_set_is_read_and_a_token_need_not_name_its_key() {
+        let provider = provider("sub");
+        let key = |kid: usize| {
+            SigningKeys::generate(TokenSigningAlgorithm::EdDsa, &kid.to_string()).unwrap()
+        };
+        let all = SigningKeys::merge_sets((0..100).map(key).collect()).unwrap();
+        let published = [all.for_nodes(), " ".repeat(100 << 10)].concat();
+        let keys = provider.read_keys(&published).unwrap();
+
+        let mut signing: Value = serde_json::from_str(&all.text()).unwrap();
+        signing["keys"][70].as_object_mut().unwrap().remove("kid").unwrap();
+        let nameless = json!({"keys": [signing["keys"][70]]}).to_string();
+        let nameless = SigningKeys::read(&nameless).unwrap();
+        let now = Timestamp(1_700_000_000_000);
+        let lifetime = Duration::from_secs(60);
+        let token = new_token(&nameless, "ada", &provider.required_claims, now, lifetime).unwrap();
+        assert_eq!(&*keys.verify(&token, now).unwrap().subject, "oidc:ada");
+    }
+
+    #[test]
     fn every_name_claim_gets_a_prefix() {
         let key = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "k1").unwrap();
         let now = Timestamp(1_700_000_000_000);
