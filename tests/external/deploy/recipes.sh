@@ -57,6 +57,7 @@ renders '"acl","add","backup"' -f tests/external/deploy/buckets.yaml || fail "th
 isolated python3 tests/external/deploy/own_secrets.py
 renders 'requiredDuringScheduling.*kubernetes.io/hostname' || fail "all replicas can be on one machine"
 ! renders requiredDuringScheduling --set sharedMachines=true || fail "the chart cannot run on one machine"
+renders startupProbe || fail "the kubelet would kill a node that starts slowly"
 renders 'successThreshold: 6$' || fail "a rolling restart does not pause"
 renders '/readyz?caught_up' || fail "a pod is ready before it has caught up"
 renders DURAMEN_HEALTH_CAUGHT_UP --set tls.enabled=true || fail "with TLS, a pod is ready before it has caught up"

@@ -91,6 +91,11 @@ spec:
             {{- end }}
             - {name: gossip-tcp, containerPort: 8401}
             - {name: gossip-udp, containerPort: 8401, protocol: UDP}
+          # A node first examines its files, which can take long on a volume that was restored from a snapshot.
+          startupProbe:
+            {{- include "duramen.probe" (list . "/livez") | nindent 12 }}
+            periodSeconds: 2
+            failureThreshold: 1800
           livenessProbe:
             {{- include "duramen.probe" (list . "/livez") | nindent 12 }}
             periodSeconds: 10
