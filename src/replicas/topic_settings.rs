@@ -3,8 +3,9 @@
 //! again when a replica applies it.
 
 use duramen_metadata::cluster::{
-    INTERNAL, LOCAL_RENAMED, LOCAL_RETENTION, LOCAL_RETENTION_BYTES, NO_STORE, REMOTE_STORAGE,
-    TopicSettings, UNLIMITED, is_storable, is_topic_only, native_setting_name, topic_setting_names,
+    CLEANUP, INTERNAL, LOCAL_RENAMED, LOCAL_RETENTION, LOCAL_RETENTION_BYTES, NO_STORE,
+    REMOTE_STORAGE, TopicSettings, UNLIMITED, is_storable, is_topic_only, native_setting_name,
+    topic_setting_names,
 };
 use duramen_ops::settings::fields::{self, Field};
 use duramen_ops::settings::{LogSettings, Settings};
@@ -28,6 +29,9 @@ pub(crate) fn to_catalogue_value(name: &str, value: &str) -> Result<String, Stri
     let local = if value.is_empty() { None } else { local };
     if let Some(ours) = native_setting_name(name).or(local) {
         return Err(format!("{name} is Kafka's name: set {ours}, with a unit"));
+    }
+    if name == "cleanup.policy" {
+        return Err(format!("{name} is Kafka's name: set {CLEANUP}"));
     }
     // A tiered topic's local retention settings have the same syntax as its total retention settings.
     for (local, all) in

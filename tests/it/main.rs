@@ -27,6 +27,7 @@ mod dry_run;
 mod duplicates;
 mod edge;
 mod every_command;
+mod everyday;
 mod fault_domains;
 mod files_in;
 mod filters;

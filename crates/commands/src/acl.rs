@@ -8,9 +8,14 @@ use duramen_client::wire::pb::duramen::v1::change_access_request::Change;
 use duramen_client::wire::pb::duramen::v1::{
     AccessState, ChangeAccessRequest, GetAccessRequest, TestAccessRequest, TestAccessResponse,
 };
-use duramen_metadata::access::{Effect, Membership, Policy, ROLE_PREFIX, Rule, read_subject};
+use duramen_metadata::access::{
+    Effect, Membership, Policy, PolicyError, ROLE_PREFIX, Rule, read_subject,
+};
 use duramen_model::DetailedReason;
-use std::fmt::Write;
+use duramen_model::escape::one_line;
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::fmt::{self, Write};
 use std::path::PathBuf;
 
 /// Arguments of `duramen acl`.
@@ -95,6 +100,9 @@ struct AclLoadArgs {
     /// The policy file.
     #[arg(value_parser = crate::support::path::path())]
     file: PathBuf,
+    /// Only show the lines that would be added and removed.
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     hook: UpgradeHookArgs,
     #[command(flatten)]
@@ -144,6 +152,67 @@ fn change(common: &ClusterCommonArgs, change: Change) -> Result<(), Failure> {
     common.output_format.print(&state, as_text)
 }
 
+/// Adds or removes lines. The text shows only those, since a policy can have thousands.
+fn edit(common: &ClusterCommonArgs, lines: &Policy, is_added: bool) -> Result<(), Failure> {
+    let text = lines.to_string();
+    let change = if is_added { Change::Add(text) } else { Change::Remove(text) };
+    let state = request_change(common, change, false)?;
+    let none = Policy::default();
+    let difference =
+        if is_added { Difference::of(&none, lines) } else { Difference::of(lines, &none) };
+    if is_added {
+        warn_of_empty_roles(lines, &stored_policy(&state)?);
+    }
+    common.output_format.print(&state, |state| format!("{}{difference}", heading(state)))
+}
+
+fn stored_policy(state: &AccessState) -> Result<Policy, Failure> {
+    state.policy.parse().map_err(|error: PolicyError| {
+        Failure::new(FailureClass::Runtime, format!("the node's policy cannot be read: {error}"))
+            .advice("compare `duramen version` here and on the node")
+    })
+}
+
+/// Warns of the roles that `lines` assign, but that no ACL of `policy` names. They are probably misspelt.
+fn warn_of_empty_roles(lines: &Policy, policy: &Policy) {
+    let with_rules: BTreeSet<_> = policy.rules.iter().map(|rule| &rule.subject).collect();
+    let assigned: BTreeSet<_> = lines.members.iter().map(|member| &member.role).collect();
+    for role in assigned.difference(&with_rules) {
+        eprintln!("warning: {} has no ACL, so it grants nothing yet", one_line(role));
+    }
+}
+
+/// The lines by which two policies differ.
+#[derive(Debug, Serialize)]
+struct Difference {
+    removed: Vec<String>,
+    added: Vec<String>,
+}
+
+impl Difference {
+    fn of(before: &Policy, after: &Policy) -> Self {
+        let only_in = |one: &Policy, other: &Policy| {
+            let rules = one.rules.difference(&other.rules).map(ToString::to_string);
+            rules.chain(one.members.difference(&other.members).map(ToString::to_string)).collect()
+        };
+        Self { removed: only_in(before, after), added: only_in(after, before) }
+    }
+}
+
+impl fmt::Display for Difference {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.removed.is_empty() && self.added.is_empty() {
+            return writeln!(f, "# no line differs");
+        }
+        self.removed.iter().try_for_each(|line| writeln!(f, "- {line}"))?;
+        self.added.iter().try_for_each(|line| writeln!(f, "+ {line}"))
+    }
+}
+
+fn current_state(common: &ClusterCommonArgs) -> Result<AccessState, Failure> {
+    common.request_blocking(async |admin| admin.get_access(GetAccessRequest {}).await)
+}
+
 fn request_change(
     common: &ClusterCommonArgs,
     change: Change,
@@ -179,16 +248,14 @@ fn switch_on(AclOnArgs { force, common, .. }: &AclOnArgs) -> Result<(), Failure>
 pub fn run(args: AclArgs) -> Result<(), Failure> {
     match args.command {
         AclCommand::List(AclCommonArgs { common }) => {
-            let state = common
-                .request_blocking(async |admin| admin.get_access(GetAccessRequest {}).await)?;
-            common.output_format.print(&state, as_text)
+            common.output_format.print(&current_state(&common)?, as_text)
         }
-        AclCommand::Add(line) => change(&line.common, Change::Add(new_policy(&line)?.to_string())),
-        AclCommand::Remove(line) => {
-            change(&line.common, Change::Remove(policy(&line.subject, &line)?.to_string()))
-        }
+        AclCommand::Add(line) => edit(&line.common, &new_policy(&line)?, true),
+        AclCommand::Remove(line) => edit(&line.common, &policy(&line.subject, &line)?, false),
         AclCommand::Load(AclLoadArgs { hook, .. }) if hook.is_skipped() => Ok(()),
-        AclCommand::Load(AclLoadArgs { file, common, .. }) => load(&file, &common),
+        AclCommand::Load(AclLoadArgs { file, dry_run, common, .. }) => {
+            load(&file, dry_run, &common)
+        }
         AclCommand::On(args) => switch_on(&args),
         AclCommand::Off(AclCommonArgs { common }) => change(&common, Change::Switch(false)),
         AclCommand::Test(case) => {
@@ -211,7 +278,7 @@ pub fn run(args: AclArgs) -> Result<(), Failure> {
 }
 
 #[allow(clippy::disallowed_methods, reason = "reads the policy file")]
-fn load(file: &std::path::Path, common: &ClusterCommonArgs) -> Result<(), Failure> {
+fn load(file: &std::path::Path, dry_run: bool, common: &ClusterCommonArgs) -> Result<(), Failure> {
     let what = || format!("cannot read the policy from {}", file.display());
     let advice = "write the lines of a policy as `duramen acl list --table` prints them";
     let text = std::fs::read(file)
@@ -222,7 +289,18 @@ fn load(file: &std::path::Path, common: &ClusterCommonArgs) -> Result<(), Failur
         let what = format!("{}: {error}; nothing was changed", file.display());
         Failure::new(FailureClass::BadInput, what).advice(advice)
     })?;
-    change(common, Change::Load(policy.to_string()))
+    warn_of_empty_roles(&policy, &policy);
+    if common.output_format.is_json() && !dry_run {
+        return change(common, Change::Load(policy.to_string()));
+    }
+    let difference = Difference::of(&stored_policy(&current_state(common)?)?, &policy);
+    if dry_run {
+        return common
+            .output_format
+            .print(&difference, |it| format!("# nothing was changed\n{it}"));
+    }
+    let state = request_change(common, Change::Load(policy.to_string()), false)?;
+    common.output_format.print(&state, |state| format!("{}{difference}", heading(state)))
 }
 
 fn test(case: &AclTestArgs) -> Result<TestAccessResponse, Failure> {
@@ -233,13 +311,17 @@ fn test(case: &AclTestArgs) -> Result<TestAccessResponse, Failure> {
 }
 
 fn as_text(state: &AccessState) -> String {
-    let AccessState { on, generation, policy, here, .. } = state;
+    let rules = if state.policy.is_empty() { "# no rules\n" } else { &state.policy };
+    heading(state) + rules
+}
+
+fn heading(state: &AccessState) -> String {
+    let AccessState { on, generation, here, .. } = state;
     let force = if *on { "in force" } else { "not in force" };
     // The cluster-wide state does not reflect a node's local access settings and files, so the node reports them
     // separately.
     let here = if here.is_empty() { String::new() } else { format!("; at this node {here}") };
-    let rules = if policy.is_empty() { "# no rules\n" } else { policy };
-    format!("# change {generation}, {force}{here}\n{rules}")
+    format!("# change {generation}, {force}{here}\n")
 }
 
 fn format_access_decision(decision: &TestAccessResponse) -> String {
@@ -341,7 +423,7 @@ mod tests {
             if let Some(text) = text {
                 std::fs::write(&file, text).unwrap();
             }
-            load(&file, &common()).unwrap_err()
+            load(&file, false, &common()).unwrap_err()
         };
         assert_eq!(loaded(None).class, FailureClass::BadInput);
         for (text, expected) in [

@@ -149,8 +149,22 @@ impl ClusterAlerts {
         if let Some(error) = &self.members_error {
             missing += &format!("the alerts of other nodes are not known: {}\n", one_line(error));
         }
+        // Several nodes may raise an alert about the same thing, such as a lost node.
+        let mut distinct = Vec::<(&Alert, Vec<String>)>::new();
+        for (alert, node) in alerts {
+            let is_same = |other: &Alert| {
+                (&other.kind, &other.subject, other.ended_ms)
+                    == (&alert.kind, &alert.subject, alert.ended_ms)
+                    && other.sentence == alert.sentence
+            };
+            let name = node.map(NodeNameAndAddress::full);
+            match distinct.iter_mut().find(|(other, _)| is_same(other)) {
+                Some((_, nodes)) => nodes.extend(name),
+                None => distinct.push((alert, Vec::from_iter(name))),
+            }
+        }
         let mut paragraphs: Vec<_> =
-            alerts.into_iter().map(|(alert, node)| paragraph(alert, node)).collect();
+            distinct.into_iter().map(|(alert, nodes)| paragraph(alert, &nodes)).collect();
         match (paragraphs.is_empty(), missing.is_empty()) {
             (true, true) => return "no alerts\n".into(),
             (true, false) => return format!("no alerts on the nodes that responded\n{missing}"),
@@ -167,11 +181,11 @@ impl NodeNameAndAddress {
     }
 }
 
-fn paragraph(alert: &Alert, node: Option<&NodeNameAndAddress>) -> String {
+fn paragraph(alert: &Alert, raised_by: &[String]) -> String {
     let time = |ms| Timestamp(ms).rfc3339();
     let mut text = format!("{}: {}\n", one_line(&alert.kind), one_line(&alert.sentence));
     for (label, value) in [
-        ("raised by", &node.map(NodeNameAndAddress::full).unwrap_or_default()),
+        ("raised by", &raised_by.join(", ")),
         ("severity", &alert.severity),
         ("since", &time(alert.since_ms)),
         ("ended", &alert.ended_ms.map(time).unwrap_or_default()),
@@ -217,6 +231,15 @@ mod tests {
         assert!(text.starts_with("disk_full: \n  raised by m2 (node 2, h:2)\n"), "{text}");
         assert_eq!(text.matches("node_lost").count(), 1, "{text}");
         assert!(text.ends_with("of m3 (node 3, h:3) are not known: refused\n"), "{text}");
+    }
+
+    #[test]
+    fn an_alert_of_several_nodes_is_shown_once() {
+        let mut cluster = cluster();
+        cluster.other_nodes[0].alerts = cluster.alerts.clone();
+        let text = cluster.as_text();
+        assert_eq!(text.matches("node_lost").count(), 1, "{text}");
+        assert!(text.contains("raised by m1 (node 1, h:1), m2 (node 2, h:2)\n"), "{text}");
     }
 
     #[test]

@@ -19,6 +19,9 @@ pub struct DescribeArgs {
     /// Print JSON.
     #[arg(long)]
     json: bool,
+    /// Print human-readable text. This is the default.
+    #[arg(long, conflicts_with = "json")]
+    table: bool,
     #[command(flatten)]
     cluster: ClusterAddress,
 }

@@ -80,6 +80,9 @@ pub struct RestoreArgs {
     /// Print JSON.
     #[arg(long)]
     json: bool,
+    /// Print human-readable text. This is the default.
+    #[arg(long, conflicts_with = "json")]
+    table: bool,
     /// Restore the topics into the running cluster at --addr. They become visible to clients once they are complete and
     /// replicated.
     #[arg(long, requires = "topics", help_heading = INTO_CLUSTER_HEADING)]

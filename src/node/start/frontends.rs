@@ -115,6 +115,7 @@ impl NodeStartupDeps {
         topics: &NodeTopicService,
         metrics: &NodeMetrics,
     ) -> AdminService {
+        let plugins = &self.settings.plugins;
         AdminService {
             view: health.groups.view.clone(),
             health: Arc::clone(health) as _,
@@ -129,6 +130,9 @@ impl NodeStartupDeps {
             default_retention: (
                 self.settings.log.retention_age,
                 self.settings.log.retention_bytes.map(|size| size.bytes()),
+            ),
+            plugins: Arc::new(
+                plugins.programs.0.keys().chain(plugins.servers.0.keys()).cloned().collect(),
             ),
             topics: Some(Topics::new(topics.clone())),
             end_offsets: Arc::clone(&groups.end_offsets),

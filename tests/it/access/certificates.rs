@@ -49,7 +49,7 @@ fn node(pki: &Pki, issuer: &Issuer) -> TestNode {
 fn lacking(path: &str) -> String {
     let (service, method) = path[1..].split_once('/').unwrap();
     let of = |action: &str, object: &str| match action {
-        "create" | "alter" | "delete" | "describe" => {
+        "create" | "alter" | "delete" | "describe" | "admin" | "observe" => {
             format!("canary not permitted to {action} {object}")
         }
         _ => format!("canary not permitted to {action} to {object}"),
@@ -73,7 +73,6 @@ fn lacking(path: &str) -> String {
         ("duramen.v1.Admin", "RegisterService" | "DeregisterService") => of("produce", "_services"),
         ("duramen.v1.Admin", "CompactTopic") => of("alter", "other"),
         ("duramen.v1.Admin", "DescribeCompaction") => of("describe", "other"),
-        ("duramen.v1.Transactions", "ListTransactions") => of("describe", "*"),
         ("duramen.v1.Schemas", _) => of("describe", "*"),
         ("duramen.v1.Transactions" | "duramen.v1.Restores" | "duramen.v1.Recoveries", _) => of("admin", "*"),
         ("duramen.v1.Placement", "ListMoves") => of("describe", "*"),
@@ -161,9 +160,9 @@ fn the_http_port_judges_certificates_and_the_tokens_that_come_with_them() {
         (("GET", "/", r#"{"offset":0}"#), "consume to *"),
         (("POST", "/v1/topics/log/records", record), "produce to log"),
         (("GET", "/v1/topics/log/records", ""), "consume to log"),
-        (("GET", "/metrics", ""), "observe to *"),
-        (("GET", "/observe/tree", ""), "observe to *"),
-        (("GET", "/observe/explain", ""), "observe to *"),
+        (("GET", "/metrics", ""), "observe *"),
+        (("GET", "/observe/tree", ""), "observe *"),
+        (("GET", "/observe/explain", ""), "observe *"),
     ];
     let of_alice = issuer.token("alice");
     for (request, lacks) in requests {

@@ -15,13 +15,14 @@ use tonic::{Request, Status, Streaming};
 
 /// Any authenticated client may call these, as in proglog and in Kafka. It sees only topics that it has a permission
 /// for.
-pub const OPEN_TO_THE_KNOWN: [&str; 6] = [
+pub const OPEN_TO_THE_KNOWN: [&str; 7] = [
     "/log.v1.Log/GetServers",
     "/duramen.v1.Log/Metadata",
     "/duramen.v1.Admin/ListTopics",
     "/duramen.v1.Groups/ListGroups",
     "/duramen.v1.Queue/ListNamespaces",
     "/duramen.v1.Queue/Settle",
+    "/duramen.v1.Transactions/ListTransactions",
 ];
 
 /// Returns whether only nodes may call the method.

@@ -10,7 +10,7 @@ use std::fmt::Display;
 
 /// Runs a command that must exit with `code`, and returns all that it printed, on one line.
 #[track_caller]
-fn ends(code: i32, line: &str) -> String {
+pub fn ends(code: i32, line: &str) -> String {
     let output = run(&line.split_whitespace().collect::<Vec<_>>(), b"");
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     assert_eq!(output.status.code(), Some(code), "{line}: {text}");
@@ -19,13 +19,13 @@ fn ends(code: i32, line: &str) -> String {
 
 /// Runs a command at a node, where it must succeed.
 #[track_caller]
-fn at(node: &dyn Display, line: &str) -> String {
+pub fn at(node: &dyn Display, line: &str) -> String {
     ends(0, &format!("{line} --addr {node}"))
 }
 
 /// Runs a command that must be refused with these words.
 #[track_caller]
-fn refused(line: &str, words: &str) {
+pub fn refused(line: &str, words: &str) {
     let output = run(&line.split_whitespace().collect::<Vec<_>>(), b"");
     let told = String::from_utf8(output.stderr).unwrap();
     let told = told.split_whitespace().collect::<Vec<_>>().join(" ");

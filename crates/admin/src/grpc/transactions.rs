@@ -11,7 +11,7 @@ use duramen_frontends::grpc::{GrpcResult, deadline};
 use duramen_frontends::net::authenticator::{CallerAuthorizer, RequiredAccess};
 use duramen_frontends::refusal::Refusal;
 use duramen_frontends::transactions::{description_to_pb, phase_named};
-use duramen_metadata::access::{ANYONE, Action};
+use duramen_metadata::access::{ANYONE, Action, Named};
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response};
@@ -35,19 +35,14 @@ impl TransactionsService {
     }
 }
 
-/// Authorizes the caller, and returns which transaction coordinators the request applies to. A client needs permission
-/// for `action`. A node that forwards a request does not, because it has already authorized its own client.
-fn scope(
-    auth: &CallerAuthorizer,
-    is_from_node: bool,
-    action: Action,
-) -> Result<CoordinatorQueryScope, Refusal> {
+/// Checks that the caller is a client, or else a node, and returns which transaction coordinators the request applies
+/// to. A node that forwards a request has already authorized its own client.
+fn scope(auth: &CallerAuthorizer, is_from_node: bool) -> Result<CoordinatorQueryScope, Refusal> {
     if is_from_node {
         auth.check_required_access(RequiredAccess::Node)?;
         return Ok(CoordinatorQueryScope::Here);
     }
     auth.check_is_client()?;
-    auth.check_required_access(RequiredAccess::Cluster(action))?;
     Ok(CoordinatorQueryScope::Cluster)
 }
 
@@ -63,8 +58,13 @@ impl pb::transactions_server::Transactions for TransactionsService {
             request.into_inner();
         // A client looks up a transaction before aborting it, so permission to abort also allows a lookup by id.
         let may_abort = id.is_some() && auth.may(Action::Admin, ANYONE);
-        let action = if may_abort { Action::Admin } else { Action::Describe };
-        let scope = scope(&auth, coordinator.is_some(), action)?;
+        let scope = scope(&auth, coordinator.is_some())?;
+        let sees_all = scope == CoordinatorQueryScope::Here
+            || may_abort
+            || auth.permits(&[Action::Describe], ANYONE).map_err(Refusal::from)?;
+        if let Some(id) = id.as_ref().filter(|_| !sees_all) {
+            auth.check_named(Action::Describe, Named::Transaction, id).map_err(Refusal::from)?;
+        }
         let phases = states.iter().map(|name| phase_named(name)).collect::<Option<_>>();
         let phases = phases.ok_or_else(|| {
             Refusal::invalid("the states are empty, open, committing, aborting, committed, aborted")
@@ -75,10 +75,19 @@ impl pb::transactions_server::Transactions for TransactionsService {
         let filter = TransactionFilter { id, phases, producers: producer_ids, limit, coordinator };
         let listing = async { Ok::<_, Refusal>(self.transactions.list(filter, scope).await?) };
         let mut found = deadline::within(time, listing, Refusal::read_deadline).await?;
+        let more = found.len() > LISTED_MAX;
+        if !sees_all {
+            let mut visible = Vec::new();
+            for it in found {
+                if auth.may_see_transactional_id(&it.id, &it.owner).map_err(Refusal::from)? {
+                    visible.push(it);
+                }
+            }
+            found = visible;
+        }
         if must_exist && found.is_empty() {
             return Err(Refusal::from(TransactionError::UnknownId).into());
         }
-        let more = found.len() > LISTED_MAX;
         // If the caller is another node, send one entry more than the limit, so that it can detect the truncation.
         found.truncate(LISTED_MAX + usize::from(scope == CoordinatorQueryScope::Here));
         let catalogue = self.control.catalogue();
@@ -95,9 +104,13 @@ impl pb::transactions_server::Transactions for TransactionsService {
     ) -> GrpcResult<pb::AbortTransactionResponse> {
         let time = deadline::at_most(self.wait_max, request.metadata());
         let auth = CallerAuthorizer::of(request.extensions());
-        let scope = scope(&auth, request.get_ref().forwarded, Action::Admin)?;
-        if scope == CoordinatorQueryScope::Cluster && !self.allows_anonymous_admin {
-            check_local_caller(request.extensions())?;
+        let scope = scope(&auth, request.get_ref().forwarded)?;
+        if scope == CoordinatorQueryScope::Cluster {
+            auth.check_required_access(RequiredAccess::Cluster(Action::Admin))
+                .map_err(Refusal::from)?;
+            if !self.allows_anonymous_admin {
+                check_local_caller(request.extensions())?;
+            }
         }
         let pb::AbortTransactionRequest { id, number, .. } = request.into_inner();
         let aborting =

@@ -39,6 +39,9 @@ enum AuditCommand {
         /// Print JSON.
         #[arg(long)]
         json: bool,
+        /// Print human-readable text. This is the default.
+        #[arg(long, conflicts_with = "json")]
+        table: bool,
         /// Print the lines of all nodes, from the topic _audit.
         #[arg(long)]
         cluster: bool,
@@ -102,7 +105,7 @@ impl AuditDirArgs {
 /// Runs the subcommand.
 pub fn run(args: AuditArgs) -> Result<(), Failure> {
     match args.command {
-        AuditCommand::Tail { lines, json, cluster, dir_args, address } => {
+        AuditCommand::Tail { lines, json, cluster, dir_args, address, .. } => {
             tail(lines, json, &dir_args, cluster.then_some(&address))
         }
         AuditCommand::Verify { cluster: true, acknowledge, dir_args, address } => {

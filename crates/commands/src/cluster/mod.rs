@@ -138,8 +138,10 @@ pub(crate) fn nodes_table(nodes: &[NodeStatus]) -> String {
     ];
     let mut rows = vec![heads.map(String::from).to_vec()];
     for node in nodes {
-        let mut labels: Vec<_> =
-            node.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+        // Nodes tell each other their Kafka addresses in labels, which only the JSON shows.
+        let own =
+            node.labels.iter().filter(|(key, _)| !["kafka", "kafka_advertised"].contains(&&***key));
+        let mut labels: Vec<_> = own.map(|(key, value)| format!("{key}={value}")).collect();
         labels.sort_unstable();
         rows.push(vec![
             node.name.clone(),

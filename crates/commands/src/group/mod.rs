@@ -246,7 +246,15 @@ fn reset(reset: GroupResetArgs) -> Result<(), Failure> {
     let GroupResetArgs { name, places, to, share, dry_run, common } = reset;
     let changes = block_on(common.request_cluster(async |cluster| {
         let known = match fetch_description(cluster, &name).await {
-            Err(error) if error.code() == Some(Code::NotFound) => Vec::new(),
+            Err(error) if error.code() == Some(Code::NotFound) => {
+                if !places.is_empty() {
+                    eprintln!(
+                        "note: there is no group {} yet: a reset creates it",
+                        one_line(&name)
+                    );
+                }
+                Vec::new()
+            }
             known => known?.partitions,
         };
         let before = known.into_iter().filter_map(|at| {

@@ -13,6 +13,8 @@ use std::time::Duration;
 
 /// The default address of a node's gRPC port.
 pub const RPC_ADDR_DEFAULT: &str = "127.0.0.1:8400";
+/// The heading in `--help` of the options that all client commands have.
+pub(super) const CONNECTION_HEADING: &str = "Connection options";
 /// The default gRPC port.
 const RPC_PORT_DEFAULT: u16 = 8400;
 
@@ -59,7 +61,7 @@ fn address(text: &str) -> String {
 pub struct NodeAddress {
     /// Address of the node's gRPC port. If several are given, the first that responds is used [env: DURAMEN_ADDR]
     /// [default: 127.0.0.1:8400].
-    #[arg(long, visible_alias = "rpc-addr", value_name = "HOST:PORT", value_delimiter = ',')]
+    #[arg(help_heading = CONNECTION_HEADING, long, visible_alias = "rpc-addr", value_name = "HOST:PORT", value_delimiter = ',')]
     addr: Vec<String>,
     /// The address that responded.
     #[arg(skip)]
@@ -179,6 +181,7 @@ pub struct ClusterAddress {
     /// gRPC addresses of one or more cluster nodes; the others are discovered automatically. If several are given, the
     /// first node that can serve requests is used [env: DURAMEN_ADDR] [default: 127.0.0.1:8400].
     #[arg(
+        help_heading = CONNECTION_HEADING,
         long,
         visible_alias = "rpc-addr",
         value_name = "HOST:PORT[,HOST:PORT...]",
@@ -187,7 +190,7 @@ pub struct ClusterAddress {
     addr: Vec<String>,
     /// Print a line on standard error when the command stops using an unreachable node, and when it
     /// tries that node again.
-    #[arg(long)]
+    #[arg(help_heading = CONNECTION_HEADING, long)]
     verbose: bool,
     #[command(flatten)]
     secure: secure::ClientArgs,

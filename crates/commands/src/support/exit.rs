@@ -304,7 +304,7 @@ fn rejection_advice(refusal: &Refusal, class: FailureClass) -> Option<&'static s
              `duramen token new` a token"
         }
         Code::PermissionDenied if refusal.has_reason(DetailedReason::MissingPermission) => {
-            "`duramen acl explain` shows why; `duramen acl add` adds a permission"
+            "an administrator can see why with `duramen acl explain`, and grant it with `duramen acl add`"
         }
         Code::PermissionDenied => return None,
         Code::NotFound if refusal.has_reason(DetailedReason::UnknownTopic) => {

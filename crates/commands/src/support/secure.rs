@@ -1,5 +1,6 @@
 //! The credentials of client commands: certificates, tokens and passwords.
 
+use super::address::CONNECTION_HEADING;
 use super::password;
 use super::path::{expand_home, path};
 use crate::{Failure, FailureClass};
@@ -116,17 +117,17 @@ fn variable_path(name: &str) -> Result<Option<PathBuf>, Failure> {
 struct TlsArgs {
     /// Use TLS, with ca.pem, client.pem and client-key.pem from this directory (see `duramen tls
     /// client`) [env: DURAMEN_TLS_DIR].
-    #[arg(long, value_name = "DIR", value_parser = path())]
+    #[arg(help_heading = CONNECTION_HEADING, long, value_name = "DIR", value_parser = path())]
     tls_dir: Option<PathBuf>,
     /// The CA that signed the nodes' certificates. On its own, it enables TLS without a client certificate
     /// [default: ca.pem in --tls-dir].
-    #[arg(long, value_name = "FILE", value_parser = path())]
+    #[arg(help_heading = CONNECTION_HEADING, long, value_name = "FILE", value_parser = path())]
     ca: Option<PathBuf>,
     /// The client certificate [default: client.pem in --tls-dir].
-    #[arg(long, value_name = "FILE", requires = "key", value_parser = path())]
+    #[arg(help_heading = CONNECTION_HEADING, long, value_name = "FILE", requires = "key", value_parser = path())]
     cert: Option<PathBuf>,
-    /// The client certificate's private key [default: client-key.pem in --tls-dir].
-    #[arg(long, value_name = "FILE", requires = "cert", value_parser = path())]
+    /// The client certificate's private key, not a record's key [default: client-key.pem in --tls-dir].
+    #[arg(help_heading = CONNECTION_HEADING, long, value_name = "FILE", value_parser = path())]
     key: Option<PathBuf>,
     /// Whether the node's certificate is used if the directory has none for a client.
     #[arg(skip)]
@@ -141,6 +142,11 @@ impl TlsArgs {
     /// Fails if a file is missing or invalid.
     pub fn tls(&self, has_name: bool) -> Result<Option<ClientTls>, Failure> {
         let Self { tls_dir, ca, cert, key, allows_node_certificate } = self;
+        if key.is_some() && cert.is_none() {
+            return Err(Failure::new(FailureClass::BadInput, "--key needs --cert")
+                .cause("it names the private key of a client certificate")
+                .advice("`duramen produce` takes a record's key as -k"));
+        }
         let named = variable_path("DURAMEN_TLS_DIR")?;
         // If --ca overrides the CA in DURAMEN_TLS_DIR, the revocation list in that directory does not apply.
         let is_other_ca = tls_dir.is_none() && ca.is_some();
@@ -181,17 +187,17 @@ impl TlsArgs {
 #[derive(Debug, Clone, Default, Args)]
 pub struct TokenArgs {
     /// A file containing an access token [default: the token in DURAMEN_TOKEN, else the path in DURAMEN_TOKEN_FILE].
-    #[arg(long, value_name = "FILE", value_parser = path())]
+    #[arg(help_heading = CONNECTION_HEADING, long, value_name = "FILE", value_parser = path())]
     token_file: Option<PathBuf>,
     /// The access token itself. Other users of this machine can see it: prefer --token-file.
-    #[arg(long, value_name = "TOKEN", conflicts_with = "token_file")]
+    #[arg(help_heading = CONNECTION_HEADING, long, value_name = "TOKEN", conflicts_with = "token_file")]
     token: Option<String>,
     /// Authenticate as this user (see `duramen user`) [env: DURAMEN_USER].
-    #[arg(long, value_name = "NAME", conflicts_with_all = ["token", "token_file"])]
+    #[arg(help_heading = CONNECTION_HEADING, long, value_name = "NAME", conflicts_with_all = ["token", "token_file"])]
     user: Option<String>,
     /// A file containing the user's password [default: DURAMEN_PASSWORD, else the path in DURAMEN_PASSWORD_FILE, else
     /// an interactive prompt].
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["token", "token_file"], value_parser = path())]
+    #[arg(help_heading = CONNECTION_HEADING, long, value_name = "FILE", conflicts_with_all = ["token", "token_file"], value_parser = path())]
     password_file: Option<PathBuf>,
 }
 

@@ -20,6 +20,7 @@ use duramen_metadata::cluster;
 use duramen_model::DetailedReason;
 use std::fmt::Write;
 use std::time::Duration;
+use tonic::Code;
 
 /// The maximum time to wait for the leaders of a new topic, which allows for an election or two.
 const LEADER_WAIT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -69,6 +70,9 @@ struct TopicCreateArgs {
     /// Do not wait until each partition has a leader.
     #[arg(long)]
     no_wait: bool,
+    /// Succeed without a change if the topic exists, whatever its partitions and settings are.
+    #[arg(long)]
+    if_not_exists: bool,
     #[command(flatten)]
     common: ClusterCommonArgs,
 }
@@ -168,6 +172,7 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
             replication_factor,
             settings,
             no_wait,
+            if_not_exists,
             common,
         }) => {
             let settings = Some(TopicSettings { values: settings.into_iter().collect() });
@@ -180,6 +185,11 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
             });
             if created.as_ref().is_err_and(Failure::is_committed_change) {
                 warn_of_two_replicas(&name, replication_factor);
+            }
+            let refusal = created.as_ref().err().and_then(|failure| failure.refusal.as_ref());
+            if if_not_exists && refusal.is_some_and(|it| it.code == Code::AlreadyExists) {
+                eprintln!("note: {name} exists, and was not changed");
+                return Ok(());
             }
             let (created, names) = created?;
             warn_of_two_replicas(&created.name, created.replication_factor);

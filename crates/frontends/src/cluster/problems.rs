@@ -115,7 +115,8 @@ impl ClusterView {
                 sentence: format!("{}{NOT_THERE}{sign}", id.named_at(name, rpc_addr)),
                 advice: format!(
                     "start it again; if its disk is lost and a majority is running, run `duramen \
-                     node remove {}`, and start it with an empty data directory",
+                     node remove {}`, and start it with an empty data directory; if it is running, \
+                     check that it is reachable and has the same gossip.key",
                     catalogue.node_argument(*id)
                 ),
             });

@@ -186,6 +186,11 @@ impl Refusal {
         Self { leader: Some(leader), ..Self::new(Code::Unavailable, NOT_LEADER, message) }
     }
 
+    /// Returns whether the error only names the node that serves the request.
+    pub fn is_redirect(&self) -> bool {
+        self.leader.is_some()
+    }
+
     /// Creates the error for a request that the current state of the cluster does not allow.
     pub fn failed_precondition(message: impl Into<String>) -> Self {
         Self::new(Code::FailedPrecondition, "NOT_NOW", message)

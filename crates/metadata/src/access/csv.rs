@@ -125,22 +125,21 @@ impl Policy {
                 *subject = read_subject(subject).map_err(|error| line_error(&error.0))?;
             }
             match fields.as_slice() {
-                ["p", subject, object, action, rest @ ..] => {
-                    let effect = match rest {
-                        [] | ["allow"] => Effect::Allow,
-                        ["deny"] => Effect::Deny,
-                        _ => {
-                            return Err(line_error(
-                                "the effect must be allow or deny, and nothing may follow it",
-                            ));
-                        }
+                ["p", subject, object, first, rest @ ..] => {
+                    let (others, effect) = match rest {
+                        [others @ .., "allow"] => (others, Effect::Allow),
+                        [others @ .., "deny"] => (others, Effect::Deny),
+                        others => (others, Effect::Allow),
                     };
-                    let rule = Rule::read(subject, object, action, effect);
-                    let rule = rule.map_err(|error| line_error(&error.0))?;
-                    if is_new {
-                        rule.check_applies().map_err(|error| line_error(&error.0))?;
+                    // A list of actions is one field if it is quoted, or if the file has another separator.
+                    for action in [first].into_iter().chain(others).flat_map(|it| it.split(',')) {
+                        let rule = Rule::read(subject, object, action.trim(), effect);
+                        let rule = rule.map_err(|error| line_error(&error.0))?;
+                        if is_new {
+                            rule.check_applies().map_err(|error| line_error(&error.0))?;
+                        }
+                        policy.rules.insert(rule);
                     }
-                    policy.rules.insert(rule);
                 }
                 ["g", subject, role] => {
                     let subject = (*subject).to_owned();
@@ -151,7 +150,7 @@ impl Policy {
                 }
                 _ => {
                     return Err(line_error(
-                        "expected \"p, SUBJECT, OBJECT, ACTION[, allow|deny]\" or \"g, SUBJECT, \
+                        "expected \"p, SUBJECT, OBJECT, ACTIONS[, allow|deny]\" or \"g, SUBJECT, \
                          role:NAME\"",
                     ));
                 }

@@ -225,9 +225,14 @@ fn required_permission(action: Action, object: &str) -> Option<(Action, &str)> {
 /// Returns the text between an action and its object in a denial. "consume to" is proglog's wording, and must stay.
 fn preposition_after(action: Action) -> &'static str {
     match action {
-        Action::Create | Action::Alter | Action::Delete | Action::Describe => "",
+        Action::Create
+        | Action::Alter
+        | Action::Delete
+        | Action::Describe
+        | Action::Observe
+        | Action::Admin => "",
         Action::AlterConfigs => " the settings of",
-        Action::Produce | Action::Consume | Action::Observe | Action::Admin | Action::Peer => " to",
+        Action::Produce | Action::Consume | Action::Peer => " to",
     }
 }
 

@@ -53,6 +53,7 @@ use duramen_metadata::cluster::NodeState;
 use duramen_metadata::cluster::{AccessChange, Command, Outcome};
 use duramen_model::DetailedReason;
 use hidden_topics::HiddenTopics;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Streaming};
@@ -81,6 +82,8 @@ pub struct AdminService {
     pub setting_to_store: SettingNormalizer,
     /// The node's `log.retention_age` and `log.retention_bytes`, which apply unless a topic has its own.
     pub default_retention: (Option<Duration>, Option<u64>),
+    /// The names of the plugins that this node declares.
+    pub plugins: Arc<BTreeSet<String>>,
     /// This node's replicas, or `None` in tests.
     pub topics: Option<duramen_api::topics::Topics>,
     /// Looks up partitions' offsets at their leaders.
@@ -191,11 +194,13 @@ impl pb::admin_server::Admin for AdminService {
         let or = |args: u32, default: u32| if args == 0 { default } else { args };
         let partitions = or(args.partitions, 1);
         self.check_partition_limit(partitions)?;
+        let settings = settings(args.settings, self.setting_to_store)?;
+        self.check_plugins(&settings, None)?;
         let command = Command::CreateTopic {
             name: name.clone(),
             partitions,
             replication_factor: or(args.replication_factor, self.replication_default),
-            settings: settings(args.settings, self.setting_to_store)?,
+            settings,
         };
         self.change(&caller, command).await?;
         Ok(Response::new(self.describe_new(&caller, &name).await?))
@@ -222,6 +227,7 @@ impl pb::admin_server::Admin for AdminService {
             self.check_partition_limit(more)?;
         }
         let changes = settings(args.settings, self.setting_to_store)?;
+        self.check_plugins(&changes, catalogue.topics.get(&name))?;
         if alters_settings && !args.force {
             self.check_keeps_records(&name, &changes).await?;
         }

@@ -179,6 +179,7 @@ impl AdminServiceFixture {
         let view = ClusterView { control: control.clone() as _, leadership, presence, peers, gate };
         let service = AdminService {
             default_retention: (None, None),
+            plugins: Arc::default(),
             topics: None,
             end_offsets: Arc::new(NoLeaders),
             transactions: None,

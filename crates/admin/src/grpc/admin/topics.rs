@@ -1,4 +1,4 @@
-//! Builds the topic descriptions in the responses of `duramen.v1.Admin`.
+//! Checks a topic's plugins, and builds the topic descriptions in the responses of `duramen.v1.Admin`.
 
 use super::AdminService;
 use super::arguments::{AdminCaller, find_topic};
@@ -6,7 +6,8 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::grpc::deadline;
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::access::Action;
-use duramen_model::TopicName;
+use duramen_metadata::cluster::{Topic, TopicSettings, restoring_message};
+use duramen_model::{DetailedReason, TopicName};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -17,10 +18,36 @@ const ELECTION_WAIT_MAX: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl AdminService {
+    /// Rejects `changes` if they name a plugin that this node does not declare, and the topic would then take no records.
+    pub(super) fn check_plugins(
+        &self,
+        changes: &TopicSettings,
+        present: Option<&Topic>,
+    ) -> Result<(), Refusal> {
+        let key = "plugin_unavailable";
+        let handling = changes.0.get(key).or_else(|| present?.settings.0.get(key));
+        let named = changes.0.get("plugins").into_iter().flat_map(|names| names.split(','));
+        let missing = named.map(str::trim).find(|it| !it.is_empty() && !self.plugins.contains(*it));
+        match missing {
+            Some(name) if handling.is_none_or(|it| it != "skip") => Err(Refusal::invalid(format!(
+                "this node has no plugin {name:?}, so the topic would reject all records: declare \
+                 it on every node first, or set {key}=skip"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
     pub(super) async fn describe(&self, name: &TopicName) -> Result<pb::TopicDescription, Refusal> {
         let mut catalogue = self.view.control.catalogue();
         if !catalogue.topics.contains_key(name) {
             catalogue = self.view.catalogue_with(name).await?;
+        }
+        if !catalogue.topics.contains_key(name)
+            && let Some(hidden) = self.view.control.catalogue_with_restoring().topics.get(name)
+            && let Some(origin) = hidden.settings.restoring()
+        {
+            return Err(Refusal::not_found(restoring_message(name, origin))
+                .with_detailed_reason(DetailedReason::UnknownTopic));
         }
         let topic = find_topic(&catalogue, name)?;
         Ok(self.view.topic(name, topic))

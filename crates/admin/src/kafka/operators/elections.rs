@@ -18,8 +18,8 @@ use tokio::time::{Instant, timeout_at};
 /// Kafka's codes for the election types.
 const PREFERRED: i8 = 0;
 const UNCLEAN_TYPE: i8 = 1;
-/// The maximum time to wait for new leaders. It is shorter than the request timeout of clients.
-const WAIT_MAX: Duration = Duration::from_secs(15);
+/// The maximum time to wait for new leaders. `kafka-leader-election` gives up on a request after 15 s.
+const WAIT_MAX: Duration = Duration::from_secs(7);
 /// The first version of `ElectLeaders` whose response has a top-level error code.
 const ERROR_SINCE: i16 = 1;
 

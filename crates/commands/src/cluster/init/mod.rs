@@ -45,10 +45,35 @@ pub(super) struct ClusterInitArgs {
     #[arg(long, default_value_t = 365,
         value_parser = clap::value_parser!(u32).range(1..=i64::from(CA_DAYS)))]
     days: u32,
+    /// Each node's rack or availability zone, separated by commas. A partition's replicas go to different racks.
+    #[arg(long = "rack", value_name = "NAME=RACK", value_delimiter = ',', value_parser = parse_rack)]
+    racks: Vec<(String, String)>,
+    /// Delete records after this time, such as 7d, unless their topic has its own retention [default: never].
+    #[arg(long, value_name = "TIME")]
+    retention_age: Option<String>,
 }
 
-pub(super) fn run(ClusterInitArgs { nodes, dir, days }: &ClusterInitArgs) -> Result<(), Failure> {
+fn parse_rack(text: &str) -> Result<(String, String), String> {
+    let pair = text.split_once('=').filter(|(_, rack)| !rack.is_empty());
+    let pair = pair.map(|(name, rack)| (name.into(), rack.into()));
+    pair.ok_or_else(|| "expected NAME=RACK, for example n1=zone-a".into())
+}
+
+/// Checks that `--rack`, if it is given, names each node once.
+fn check_racks(racks: &[(String, String)], machines: &[NewNodeNameAndHost]) -> Result<(), Failure> {
+    let has_rack =
+        |machine: &NewNodeNameAndHost| racks.iter().any(|(name, _)| *name == machine.name);
+    if racks.is_empty() || racks.len() == machines.len() && machines.iter().all(has_rack) {
+        return Ok(());
+    }
+    Err(Failure::new(FailureClass::BadInput, "--rack must name each node once, and no other")
+        .advice("--rack n1=zone-a,n2=zone-b,n3=zone-c"))
+}
+
+pub(super) fn run(args: &ClusterInitArgs) -> Result<(), Failure> {
+    let ClusterInitArgs { nodes, dir, days, racks, .. } = args;
     let machines = planned_node::read_all(nodes, |names| lookup::resolve(names))?;
+    check_racks(racks, &machines)?;
     let failed = |error| Failure::io(format!("cannot create {}", dir.display()), &error);
     if dir.symlink_metadata().is_ok() {
         return Err(Failure::new(
@@ -65,7 +90,7 @@ pub(super) fn run(ClusterInitArgs { nodes, dir, days }: &ClusterInitArgs) -> Res
         .permissions(Permissions::from_mode(0o700))
         .tempdir_in(target.parent().unwrap_or(&target))
         .map_err(|error| failed(error).advice("create its parent directory, or choose another"))?;
-    write(staging_dir.path(), &machines, *days)?;
+    write(staging_dir.path(), &machines, args)?;
     publish(staging_dir.path(), &target).map_err(failed)?;
     staging_dir.disable_cleanup(true);
     issue::warn_of_long_validity(*days);
@@ -78,7 +103,12 @@ pub(super) fn run(ClusterInitArgs { nodes, dir, days }: &ClusterInitArgs) -> Res
 }
 
 /// Writes the certificates, keys and settings into the empty directory `dir`.
-fn write(dir: &Path, machines: &[NewNodeNameAndHost], days: u32) -> Result<(), Failure> {
+fn write(
+    dir: &Path,
+    machines: &[NewNodeNameAndHost],
+    args: &ClusterInitArgs,
+) -> Result<(), Failure> {
+    let days = args.days;
     let now = issue::now();
     let gossip_key = gossip_key()?;
     let admin = dir.join(ADMIN_DIR);
@@ -96,7 +126,9 @@ fn write(dir: &Path, machines: &[NewNodeNameAndHost], days: u32) -> Result<(), F
         let hosts = issue::hosts(&[machine.host()])?;
         let owner = CertificateOwner::Node { name, hosts, also_client: false };
         let node = authority.issue(&owner, Timestamp(now.0 - number * gap_ms), days)?;
-        let settings = texts::settings(machine, machines, &gossip_key);
+        let rack = args.racks.iter().find(|(name, _)| *name == machine.name).map(|(_, it)| &**it);
+        let retention_age = args.retention_age.as_deref();
+        let settings = texts::settings(machine, machines, &gossip_key, rack, retention_age);
         // Validate the generated file with the node's own settings loader, because only the loader knows all limits,
         // such as the maximum number of addresses to join.
         let file = Some((Path::new(&machine.name).join("node.toml"), settings.clone()));

@@ -18,7 +18,17 @@ pub fn settings(
     machine: &NewNodeNameAndHost,
     all: &[NewNodeNameAndHost],
     gossip_key: &str,
+    rack: Option<&str>,
+    retention_age: Option<&str>,
 ) -> String {
+    let labels = match rack {
+        Some(rack) => format!("labels = [{:?}]", format!("rack={rack}")),
+        None => r#"# labels = ["rack=a"]"#.into(),
+    };
+    let retention = match retention_age {
+        Some(age) => format!("retention_age = {age:?}"),
+        None => r#"# retention_age = "7d""#.into(),
+    };
     let listen = |port| SocketAddr::new(machine.listens_on(all), port);
     let gossip_advertise = match machine.ip() {
         Some(_) => format!("advertise = \"{}\"", machine.address(GOSSIP_PORT)),
@@ -41,6 +51,8 @@ pub fn settings(
         join = format_args!("{:?}", addresses(all, GOSSIP_PORT)),
         founders = format_args!("{:?}", all.iter().map(|node| &node.name).collect::<Vec<_>>()),
         admin = ADMIN,
+        labels = labels,
+        retention = retention,
     )
 }
 
@@ -135,7 +147,7 @@ mod tests {
             ("n1=127.0.0.2 n2=localhost", "127.0.0.2", "127.0.0.2", Some("127.0.0.2:8401")),
         ] {
             let all = machines(line);
-            let read = load(settings(&all[0], &all, &"07".repeat(32)));
+            let read = load(settings(&all[0], &all, &"07".repeat(32), None, None));
             assert_eq!(read.rpc.addr.to_string(), format!("{listens}:8400"), "{line}");
             assert_eq!(read.gossip.addr.to_string(), format!("{listens}:8401"), "{line}");
             assert_eq!(read.cluster.advertise_rpc.unwrap().as_str(), format!("{host}:8400"));
@@ -150,7 +162,7 @@ mod tests {
     #[test]
     fn the_settings_in_comments_are_valid() {
         let all = machines("n1=a");
-        let text = settings(&all[0], &all, &"07".repeat(32));
+        let text = settings(&all[0], &all, &"07".repeat(32), None, None);
         // Indented comments are shell commands.
         let commented =
             |line: &str| line.contains(" = ") && line.starts_with("# ") && !line.starts_with("#  ");

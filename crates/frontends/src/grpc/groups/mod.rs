@@ -27,7 +27,7 @@ use duramen_model::{NodeId, Term, TopicName};
 use futures_util::StreamExt;
 use lag_report::{GroupLagReport, millis};
 use member::GrpcGroupMember;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -316,6 +316,7 @@ impl pb::groups_server::Groups for GroupsService {
         let time = deadline::at_most(self.wait_max, request.metadata());
         let auth = CallerAuthorizer::of(request.extensions());
         let pb::CommitPositionsRequest { group, positions: wanted, share } = request.into_inner();
+        let topics: BTreeSet<_> = wanted.iter().map(|entry| entry.topic.clone()).collect();
         let mut offsets = Vec::new();
         for entry in wanted {
             auth.check(Action::Consume, &entry.topic).map_err(Refusal::from)?;
@@ -348,8 +349,12 @@ impl pb::groups_server::Groups for GroupsService {
         };
         let committed = deadline::within(time, committing, Refusal::action_deadline).await;
         // Omit the offsets, so that frequent commits by one client merge into a single audit entry with a count.
-        let outcome = committed.as_ref().map_or_else(ToString::to_string, |_| "done".into());
-        auth.audit_client_change(format!("set positions of the group {group:?}"), outcome);
+        if !committed.as_ref().is_err_and(Refusal::is_redirect) {
+            let outcome = committed.as_ref().map_or_else(ToString::to_string, |_| "done".into());
+            let topics = Vec::from_iter(topics).join(", ");
+            let what = format!("set positions of the group {group:?} in {topics}");
+            auth.audit_client_change(what, outcome);
+        }
         committed?;
         Ok(Response::new(pb::CommitPositionsResponse { share }))
     }

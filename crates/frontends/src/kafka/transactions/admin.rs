@@ -11,7 +11,7 @@ use duramen_api::transactions::{
     CoordinatorQueryScope, TransactionDescription, TransactionError, TransactionFilter,
     TransactionParticipant, TransactionPhase,
 };
-use duramen_metadata::access::{ANYONE, Action, Denied, Named};
+use duramen_metadata::access::{Action, Named};
 use kafka_protocol::messages::describe_transactions_response::{self, TopicData};
 use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
 use kafka_protocol::messages::write_txn_markers_response::{
@@ -37,18 +37,9 @@ impl KafkaSession {
         transactions.list(filter, scope).await.map_err(|error| code(error, true))
     }
 
-    /// Returns whether the client may see a transactional id. It may see its own ids, those that an ACL grants it, and
-    /// all ids if it may describe the cluster.
     fn may_see_transactional_id(&self, described: &TransactionDescription) -> Result<bool, Code> {
-        let auth = &self.auth;
-        let id = &described.id;
-        let sees = || -> Result<bool, Denied> {
-            let is_own = described.owner == auth.name()
-                || auth.is_granted(Action::Describe, Named::Transaction, id);
-            Ok(auth.permits_named(Action::Describe, Named::Transaction, id)?
-                && (is_own || auth.permits(&[Action::Describe], ANYONE)?))
-        };
-        sees().map_err(|denied| self.denied_as(&denied, Code::TransactionalIdAuthorizationFailed))
+        let sees = self.auth.may_see_transactional_id(&described.id, &described.owner);
+        sees.map_err(|denied| self.denied_as(&denied, Code::TransactionalIdAuthorizationFailed))
     }
 
     async fn describe_transaction(&self, id: &str) -> Result<TransactionDescription, Code> {

@@ -1,7 +1,7 @@
 //! Permissions on groups and transactional ids.
 
 use super::CallerAuthorizer;
-use duramen_metadata::access::{AclResourceType, Action, Denied, Named};
+use duramen_metadata::access::{ANYONE, AclResourceType, Action, Denied, Named};
 use duramen_model::Caller;
 
 impl CallerAuthorizer {
@@ -60,6 +60,18 @@ impl CallerAuthorizer {
         let Some(authenticator) = &self.authenticator else { return Ok(()) };
         let caller = Caller { subject: Some(subject.into()), ..Caller::nobody() };
         authenticator.gate.check_named(&caller, action, named, name)
+    }
+
+    /// Returns whether the client may see a transactional id. It may see its own ids, those that an ACL grants it, and
+    /// all ids if it may describe the cluster.
+    ///
+    /// # Errors
+    /// [`Denied`], if this node cannot decide.
+    pub fn may_see_transactional_id(&self, id: &str, owner: &str) -> Result<bool, Denied> {
+        let is_own =
+            owner == self.name() || self.is_granted(Action::Describe, Named::Transaction, id);
+        Ok(self.permits_named(Action::Describe, Named::Transaction, id)?
+            && (is_own || self.permits(&[Action::Describe], ANYONE)?))
     }
 
     fn evaluate_named(&self, action: Action, named: Named, name: &str) -> Result<(), Denied> {
