@@ -30,9 +30,23 @@ export const nanos = known((ns) => millis(ns / 1e6));
 export const percent = known((share) => `${count(share * 100)}\u00a0%`);
 /** @param {Format} format */
 export const perSecond = (format) => known((value) => `${format(value)}/s`);
-/** Formats a local time. The Swedish locale is used because it follows ISO 8601. */
-export const time = known((ms) => new Date(ms).toLocaleString("sv"));
-export const exactTime = known((ms) => `${time(ms)}.${`${new Date(ms).getMilliseconds()}`.padStart(3, "0")}`);
+
+/** The name of the browser's time zone, for the label of a field in which the user types a time. */
+export const ZONE = new Intl.DateTimeFormat().resolvedOptions().timeZone;
+/** Formats a local time without its zone. The Swedish locale is used because it follows ISO 8601. @param {number} ms */
+export const wallClock = (ms) => new Date(ms).toLocaleString("sv");
+
+/** Returns the browser's offset from UTC at a time, as in `UTC+05:30`. @param {number} ms */
+function utcOffset(ms) {
+  const minutes = -new Date(ms).getTimezoneOffset();
+  if (!minutes) return "UTC";
+  return `UTC${minutes < 0 ? "-" : "+"}${new Date(Math.abs(minutes) * 60_000).toISOString().slice(11, 16)}`;
+}
+
+export const time = known((ms) => `${wallClock(ms)} ${utcOffset(ms)}`);
+export const exactTime = known(
+  (ms) => `${wallClock(ms)}.${`${new Date(ms).getMilliseconds()}`.padStart(3, "0")} ${utcOffset(ms)}`,
+);
 
 /** @type {(number: number, noun: string) => string} */
 export const plural = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
