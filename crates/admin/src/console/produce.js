@@ -1,9 +1,17 @@
 // The dialog that appends a record.
 
 /** @import {MetadataTopic} from "duramen" */
-import { call } from "./api.js";
+/** @import {Child} from "./dom.js" */
+/** @import {Subjects} from "./encode.js" */
+/** @import {Asking} from "./widgets.js" */
+import { call, hasCode } from "./api.js";
+import { idempotentBatch } from "./batch.js";
 import { h } from "./dom.js";
-import { ask, choice, field } from "./widgets.js";
+import { encoded, subjectsOf } from "./encode.js";
+import { ask, choice, code, field, link } from "./widgets.js";
+
+/** The gRPC status codes with which a node rejects an append. After any other error, the record may be stored. */
+const REJECTIONS = [3, 5, 7, 8, 9, 16];
 
 /** @param {string} text */
 const utf8 = (text) => new TextEncoder().encode(text);
@@ -38,27 +46,75 @@ function murmur2(key) {
   return (hash ^ (hash >>> 15)) & 0x7fffffff;
 }
 
+/** @param {MetadataTopic} topic @param {Record<string, string>} given */
+async function requestFor({ name, partitions }, given) {
+  const headers = given.headers.split(/\r?\n/).filter(Boolean).map(header);
+  const subjects = given.encoding ? {} : await subjectsOf(name);
+  /** @param {"key" | "value"} part */
+  const bytesOf = (part) => (subjects[part] ? encoded(subjects[part], given[part]) : utf8(given[part]));
+  const key = given.key ? await bytesOf("key") : undefined;
+  const value = given.encoding === "Hex" ? fromHex(given.value) : await bytesOf("value");
+  const partition = key && !given.to ? murmur2(key) % partitions.length : Number(given.to);
+  return { partition, batch: idempotentBatch({ key, value, headers }) };
+}
+
+/** Says what the automatic encoding does, if the topic has a schema. @type {(topic: string, subjects: Subjects) => Child} */
+function encodingNote(topic, subjects) {
+  const schemas = Object.entries(subjects).map(([part, subject]) => [
+    `Type the ${part} as JSON: it is encoded with the latest schema of `,
+    link(subject, "schema", { subject }),
+    ". ",
+  ]);
+  if (!schemas.length) return false;
+  const other = ["For another subject or Protobuf message, use ", code(`duramen produce ${topic} --encode`), "."];
+  return h("p.notice", {}, schemas, "The encodings Text and Hex bypass the schema. ", other);
+}
+
 /** @type {(topic: MetadataTopic, stored?: (partition: number) => unknown) => void} */
-export function produce({ name, partitions }, stored) {
-  const fields = () => [
-    field("Value", "value", { rows: 6 }, "textarea"),
-    h(
-      "div.fields",
-      {},
-      field("Key", "key", { placeholder: "none" }),
-      choice("Partition", "to", [["", "By key"], ...partitions.map(({ partition }) => [`${partition}`])]),
-      choice("Encoding", "encoding", [["Text"], ["Hex"]]),
-    ),
-    field("Headers", "headers", { rows: 2, placeholder: "NAME=VALUE, one on each line" }, "textarea"),
-  ];
-  ask(`Produce to ${name}`, "Append", fields, async (given) => {
-    const key = given.key ? utf8(given.key) : undefined;
-    const value = given.encoding === "Hex" ? fromHex(given.value) : utf8(given.value);
-    const headers = given.headers.split(/\r?\n/).filter(Boolean).map(header);
-    const partition = key && !given.to ? murmur2(key) % partitions.length : Number(given.to);
-    const records = [{ key, value, headers, timestamp_ms: 0, offset: 0 }];
-    const { base_offset } = await call("Log/ProduceOnce", { topic: name, partition, records });
-    await stored?.(partition);
-    return `Stored in ${name}/${partition} at offset ${base_offset}`;
+export function produce(topic, stored) {
+  /** @type {Subjects} */
+  let subjects = {};
+  let redraw = () => {};
+  // A failure is ignored here, because Append repeats the lookup and reports it.
+  subjectsOf(topic.name).then(
+    (found) => {
+      subjects = found;
+      redraw();
+    },
+    () => {},
+  );
+  /**
+   * The requests whose outcome is unknown, by what was typed. A retry sends the same batch, which a node stores once.
+   * @type {Map<string, Awaited<ReturnType<typeof requestFor>>>}
+   */
+  const unconfirmed = new Map();
+
+  /** @param {Asking} asking */
+  const fields = ({ draw }) => {
+    redraw = draw;
+    return [
+      field("Value", "value", { rows: 6 }, "textarea"),
+      h(
+        "div.fields",
+        {},
+        field("Key", "key", { placeholder: "none" }),
+        choice("Partition", "to", [["", "By key"], ...topic.partitions.map(({ partition }) => [`${partition}`])]),
+        choice("Encoding", "encoding", [["", "Automatic"], ["Text"], ["Hex"]]),
+      ),
+      encodingNote(topic.name, subjects),
+      field("Headers", "headers", { rows: 2, placeholder: "NAME=VALUE, one on each line" }, "textarea"),
+    ];
+  };
+  ask(`Produce to ${topic.name}`, "Append", fields, async (given) => {
+    const typed = JSON.stringify(given);
+    const request = unconfirmed.get(typed) ?? (await requestFor(topic, given));
+    const { base_offset } = await call("Log/ProduceOnce", { topic: topic.name, ...request }).catch((error) => {
+      if (!unconfirmed.has(typed) && REJECTIONS.some((code) => hasCode(error, code))) throw error;
+      unconfirmed.set(typed, request);
+      const advice = "Press Append again without changing anything: that cannot store it twice.";
+      throw new Error(`The record may be stored (${error.message}). ${advice}`);
+    });
+    await stored?.(request.partition);
+    return `Stored in ${topic.name}/${request.partition} at offset ${base_offset}`;
   });
 }
