@@ -34,7 +34,7 @@ for (const size of [1, 3]) {
       await sees("10 shown of 3,000 offsets read");
       await type("Key is", "");
       await page.getByLabel("Start at").selectOption("A time");
-      await type("Time", "2025-01-01T00:10:01");
+      await type("Time (UTC)", "2025-01-01T00:10:01");
       await press("Search");
       await expect(rows.first()).toContainText('"order":601,');
 

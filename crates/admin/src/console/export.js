@@ -1,70 +1,99 @@
 // Downloads all results of a search, in the formats of `duramen consume --format json` and `--format csv`.
 
 /** @import {MetadataTopic} from "duramen" */
+/** @import {Child} from "./dom.js" */
 /** @import {Found} from "./scan.js" */
 /** @import {Asking} from "./widgets.js" */
+import { omissions, unreadable } from "./coverage.js";
+import { shown } from "./decode.js";
+import { h } from "./dom.js";
 import { count, plural, bytes as size } from "./format.js";
+import { findTopic } from "./gather.js";
 import { CSV_HEADER, csvLine, jsonLine } from "./lines.js";
 import { download } from "./payload.js";
-import { param } from "./route.js";
+import { currentQuery, describe } from "./query.js";
 import { sizeOf } from "./scan.js";
 import { Search } from "./search.js";
-import { ask, choice, muted } from "./widgets.js";
+import { ask, choice, code, muted } from "./widgets.js";
 
 /** The file is built in the browser's memory. */
 const FILE_MAX = { records: 100_000, bytes: 64 << 20 };
 const PROGRESS_MS = 250;
 
+/** @type {Record<string, {label: string, extension: string, header?: string, line: (record: Found) => string}>} */
+const FORMATS = {
+  jsonl: { label: "JSON Lines", extension: "jsonl", line: jsonLine },
+  csv: {
+    label: "CSV, for spreadsheets",
+    extension: "csv",
+    header: CSV_HEADER,
+    line: (record) => csvLine({ ...record, key: shown(record, "key"), value: shown(record, "value") }),
+  },
+  exact: { label: "Exact copy", extension: "jsonl", line: (record) => jsonLine({ ...record, decoded: undefined }) },
+};
+
 /** @type {(search: Search, line: (record: Found) => string, asking: Asking) => Promise<string[]>} */
 async function matchingLines(search, line, { draw, isOpen }) {
+  await search.open(true);
+  if (search.flaw || search.missing.length) throw new Error(search.flaw ?? unreadable(search.missing).join("; "));
   const lines = [];
   let [bytes, drawnAt] = [0, performance.now()];
   for await (const record of search.rest ?? []) {
     if (!isOpen()) break;
-    search.read++;
     if (performance.now() - drawnAt > PROGRESS_MS) {
       drawnAt = performance.now();
       draw();
     }
-    if (!search.matches(record)) continue;
+    if (!search.examine(record)) continue;
     bytes += sizeOf(record);
     if (lines.length === FILE_MAX.records || bytes > FILE_MAX.bytes) {
       const limit = `${plural(FILE_MAX.records, "record")} or ${size(FILE_MAX.bytes)}`;
-      throw new Error(`nothing was saved: the results exceed ${limit}; narrow the search, or use duramen consume`);
+      throw new Error(`the results exceed ${limit}; narrow the search, or use duramen consume`);
     }
     lines.push(line(record));
   }
-  return lines;
+  return search.query.from ? lines : lines.reverse();
 }
 
 /**
- * Opens a dialog that reruns the page's search to its end and saves the results. It never saves a partial file.
+ * Opens a dialog that reruns the page's search to its end and saves the results. It saves nothing if a read fails, and
+ * stays open to say so if the file lacks records for another reason.
  * @param {MetadataTopic} topic
  */
 export function exportResults(topic) {
-  let search = new Search();
+  /** The search that is running. @type {Search | undefined} */
+  let search;
+  /** @type {Child} */
+  let outcome;
+  const options = Object.entries(FORMATS).map(([name, { label }]) => [name, label]);
   const fields = () => [
-    choice("Format", "format", [
-      ["jsonl", "JSON Lines: lossless, and readable by duramen produce --input records"],
-      ["csv", "CSV: for spreadsheets; a cell that looks like a formula gets an apostrophe"],
+    h("p.scope", {}, `${describe(currentQuery(), topic)}, oldest first, including those that the page does not show.`),
+    choice("Format", "format", options),
+    muted([
+      currentQuery().isRaw
+        ? "Records are not decoded. "
+        : "JSON Lines and CSV have decoded records, as the page does. ",
+      "In CSV, a cell that looks like a formula gets an apostrophe. An exact copy keeps the stored bytes, for ",
+      code("duramen produce --input records"),
+      ".",
     ]),
-    muted(
-      search.read
-        ? `${count(search.read)} records read…`
-        : "The file contains all matching records, oldest first, including those that the page does not show yet.",
-    ),
+    h("div.stack", { role: "status" }, search ? muted(`${count(search.read)} records read…`) : outcome),
   ];
   ask("Download results", "Download", fields, async ({ format }, asking) => {
-    const isNewestFirst = !param("from");
-    search = new Search();
-    await search.open(topic);
-    if (search.missing.length) throw new Error(`nothing was saved: ${search.missing.join("; ")}`);
-    const lines = await matchingLines(search, format === "csv" ? csvLine : jsonLine, asking).finally(() => {
-      search.read = 0;
-    });
-    if (!asking.isOpen()) return;
-    if (isNewestFirst) lines.reverse();
-    download(`${topic.name}.${format}`, (format === "csv" ? CSV_HEADER : "") + lines.join(""));
-    return `Saved ${plural(lines.length, "record")}`;
+    const { extension, header = "", line } = FORMATS[format];
+    try {
+      outcome = undefined;
+      search = new Search((await findTopic(topic.name)).topic);
+      const lines = await matchingLines(search, line, asking);
+      if (!asking.isOpen()) return;
+      download(`${topic.name}.${extension}`, header + lines.join(""));
+      const [saved, notices] = [`Saved ${plural(lines.length, "record")}`, omissions(search)];
+      if (!notices.length) return saved;
+      outcome = [h("p", {}, `${saved}, but note:`), notices];
+    } catch (error) {
+      throw new Error(`nothing was saved: ${/** @type {Error} */ (error).message}`);
+    } finally {
+      search = undefined;
+    }
   });
 }

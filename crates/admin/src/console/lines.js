@@ -1,5 +1,6 @@
 // Formats a record as one line, exactly as `duramen consume` does with `--format json` and `--format csv`.
 
+/** @import {Decoded} from "./decode.js" */
 /** @import {Found} from "./scan.js" */
 
 export const CSV_HEADER = "partition,offset,timestamp,key,value,headers\n";
@@ -42,11 +43,27 @@ function member(name, bytes) {
   return text === undefined ? { [`${name}_base64`]: btoa(latin1(bytes)) } : { [name]: text };
 }
 
+/**
+ * Returns the JSON members that `--decode` adds. Decoded JSON is inserted as text: parsing it would round large numbers.
+ * @type {(part: string, decoded?: Decoded) => string}
+ */
+function schemaMembers(part, { id, json, error } = {}) {
+  const content = json ? `,"${part}":${json}` : error ? `,"${part}_error":${JSON.stringify(error)}` : "";
+  return (id ? `,"${part}_schema_id":${id}` : "") + content;
+}
+
 /** @param {Found} record */
-export function jsonLine({ partition, offset, timestamp_ms: timestamp, key, value, headers }) {
+export function jsonLine({ partition, offset, timestamp_ms: timestamp, key, value, headers, decoded }) {
   const all = headers.map((header) => ({ key: header.key, ...member("value", header.value) }));
-  const content = { ...member("key", key), ...member("value", value), ...(all.length && { headers: all }) };
-  return `${JSON.stringify({ partition, offset, timestamp, ...content })}\n`;
+  const plain = JSON.stringify({
+    partition,
+    offset,
+    timestamp,
+    ...(!decoded?.key?.json && member("key", key)),
+    ...(!decoded?.value?.json && member("value", value)),
+    ...(all.length && { headers: all }),
+  });
+  return `${plain.slice(0, -1)}${schemaMembers("key", decoded?.key)}${schemaMembers("value", decoded?.value)}}\n`;
 }
 
 /** Formats a CSV cell. A null value becomes an empty cell, and an empty string becomes `""`. @param {string} [given] */

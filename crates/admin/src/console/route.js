@@ -30,3 +30,14 @@ export function setParams(changed) {
   redraw();
   refresh();
 }
+
+/**
+ * Like `setParams`, but the browser's Back button returns to the previous parameters. Returns whether any has changed.
+ * @param {Params} changed
+ */
+export function pushParams(changed) {
+  const isChanged = Object.entries(changed).some(([name, value]) => param(name) !== `${value}`);
+  if (isChanged) history.pushState(null, "");
+  setParams(changed);
+  return isChanged;
+}

@@ -5,6 +5,7 @@
 import { CODE, call, hasCode } from "./api.js";
 import { decodeAll } from "./decode.js";
 import { sum } from "./format.js";
+import { findTopic } from "./gather.js";
 
 /** @typedef {LogRecord & {partition: number, decoded?: {key?: Decoded, value?: Decoded}}} Found */
 
@@ -12,11 +13,15 @@ import { sum } from "./format.js";
 const STEP_MIN = 8;
 const STEP_MAX = 2048;
 const STEP_BYTES = 256 << 10;
+/** The limit of one call of `news`, which leaves the rest for the next call. */
+const NEWS_FETCHES_MAX = 8;
 /** Errors that are not retried, because another replica would return the same. */
 const FINAL = [CODE.denied, CODE.outOfRange];
 
 /** The consistency of a read that sees all that was acknowledged before it. */
 export const LINEARIZABLE = 1;
+/** A fetch of the partition's end that open transactions do not hold back. It must ask for the format of batches. */
+const LOG_END = { end: true, uncommitted: true, holes: true, format: 1 };
 
 /** @param {Found} record */
 export const sizeOf = ({ key, value, headers, decoded }) =>
@@ -37,21 +42,35 @@ export class Reader {
     this.passed = 0;
     this.isStopped = false;
     this.place = { topic: topic.name, topic_id: topic.id, partition };
-    const { leader = 0, replicas = [] } = topic.partitions.find((one) => one.partition === partition) ?? {};
     /** The nodes to try, beginning with the one that responded last. 0 is the node that serves the console. */
-    this.nodes = [...new Set([0, leader, ...replicas])];
-    /** The partition's offset range when the reader was opened. */
+    this.nodes = [0];
+    this.hasLeader = false;
+    this.locate(topic);
+    /** The partition's range of readable offsets when the reader was opened. */
     this.start = 0;
     this.end = 0;
-    /** How far `news` has read, and how many records it has left out. */
+    /** The last known ends of the partition: where an open transaction stops readers, and where the log ends. */
+    this.stableEnd = 0;
+    this.logEnd = 0;
+    /** How far `news` has read, and how many offsets it has skipped. */
     this.followed = 0;
     this.skipped = 0;
+    /** The number of offsets that retention deleted before the reader reached them. */
+    this.expired = 0;
+  }
+
+  /** Learns where the partition's replicas are. @param {MetadataTopic} topic */
+  locate({ partitions }) {
+    const { leader = 0, replicas = [] } = partitions.find((one) => one.partition === this.place.partition) ?? {};
+    this.nodes = [...new Set([...this.nodes, leader, ...replicas])];
+    this.hasLeader = leader !== 0;
   }
 
   /** @param {Partial<FetchRequest>} from */
   async fetch(from) {
     let failure;
-    for (const node of this.nodes) {
+    for (let at = 0; at < this.nodes.length; at++) {
+      const node = this.nodes[at];
       try {
         const answer = await call("Log/FetchOnce", { ...this.place, ...from }, { node });
         this.nodes = [...new Set([node, ...this.nodes])];
@@ -60,26 +79,55 @@ export class Reader {
         if (FINAL.some((code) => hasCode(error, code))) throw error;
         failure = error;
       }
+      // The partition may have moved to nodes that the reader does not know yet.
+      if (at === this.nodes.length - 1) this.locate((await findTopic(this.place.topic)).topic);
     }
     throw failure;
   }
 
-  async open() {
+  /** Returns the end of the log. @param {boolean} isLinearizable Wait until the replica has all acknowledged records. */
+  async findLogEnd(isLinearizable = false) {
+    return (await this.fetch({ ...LOG_END, ...(isLinearizable && { consistency: LINEARIZABLE }) })).high_watermark;
+  }
+
+  async open(isLinearizable = false) {
+    // The log's end is read first, so that a record that arrives in between does not look as if it were held back.
+    this.logEnd = await this.findLogEnd(isLinearizable && this.hasLeader);
     const first = await this.fetch({ start: true, max_records: 1 });
-    [this.start, this.end, this.followed] = [first.base_offset, first.high_watermark, first.high_watermark];
+    this.start = first.base_offset;
+    this.end = this.stableEnd = this.followed = first.high_watermark;
     return this;
+  }
+
+  /** Like `fetch`, but continues at the partition's start if retention has deleted `offset`. */
+  async fetchAt(/** @type {number} */ offset, /** @type {Partial<FetchRequest>} */ limits) {
+    try {
+      return await this.fetch({ offset, ...limits, ...this.filter });
+    } catch (error) {
+      if (!hasCode(error, CODE.outOfRange)) throw error;
+      const first = await this.fetch({ start: true, max_records: 1 });
+      if (first.base_offset <= offset) throw error;
+      return { ...first, records: [], next_offset: first.base_offset, isExpired: true };
+    }
+  }
+
+  /** Reads the next records of an offset range. @param {number} offset @param {number} end */
+  async step(offset, end, max_bytes = 0) {
+    const answer = await this.fetchAt(offset, { max_records: Math.min(end - offset, STEP_MAX), max_bytes });
+    const records = answer.records.filter((record) => record.offset < end);
+    if (this.decodes) await decodeAll(records);
+    const next = Math.min(answer.next_offset, end);
+    this["isExpired" in answer ? "expired" : "passed"] += next - offset;
+    return { records, next, stableEnd: answer.high_watermark };
   }
 
   /** @param {number} from @param {number} end @returns {AsyncGenerator<Found>} */
   async *forwards(from, end = this.end) {
     for (let offset = Math.max(from, this.start); offset < end && !this.isStopped; ) {
-      const max_records = Math.min(end - offset, STEP_MAX);
-      const { records, next_offset } = await this.fetch({ offset, max_records, ...this.filter });
-      this.passed += Math.min(next_offset, end) - offset;
-      if (this.decodes) await decodeAll(records);
-      yield* records.filter((record) => record.offset < end);
-      if (next_offset <= offset) return;
-      offset = next_offset;
+      const { records, next } = await this.step(offset, end);
+      if (next <= offset) throw new Error(`the replica of ${nameOf(this)} that responded ends at offset ${offset}`);
+      yield* records;
+      offset = next;
     }
   }
 
@@ -105,40 +153,39 @@ export class Reader {
   }
 
   async *backwards() {
-    try {
-      for (let end = this.end, step = STEP_MIN; end > this.start && !this.isStopped; ) {
-        const records = await this.between(end - step, end);
-        if (!records) {
-          step = Math.ceil(step / 4);
-          continue;
-        }
-        end -= step;
-        // Where offsets have holes, a step covers more offsets than it yields records.
-        const growth = Math.min(4, STEP_MAX / records.length, STEP_BYTES / sum(records, sizeOf));
-        step = Math.ceil(step * growth);
-        yield* records.reverse();
+    for (let end = this.end, step = STEP_MIN; end > this.start && !this.isStopped; ) {
+      const records = await this.between(end - step, end);
+      if (!records) {
+        step = Math.ceil(step / 4);
+        continue;
       }
-    } catch (error) {
-      // Retention has removed the rest meanwhile.
-      if (!hasCode(error, CODE.outOfRange)) throw error;
+      end -= step;
+      // Where offsets have holes, a step covers more offsets than it yields records.
+      const growth = Math.min(4, STEP_MAX / records.length, STEP_BYTES / sum(records, sizeOf));
+      step = Math.ceil(step * growth);
+      yield* records.reverse();
     }
   }
 
-  /** The records since the last call. If one response cannot hold them, the rest is skipped. */
-  async news() {
-    const { records, next_offset, high_watermark } = await this.fetch({
-      offset: this.followed,
-      max_records: STEP_MAX,
-      max_bytes: 8 * STEP_BYTES,
-      ...this.filter,
-    });
-    this.passed += next_offset - this.followed;
-    if (this.decodes) await decodeAll(records);
-    this.followed = Math.max(next_offset, high_watermark);
-    this.skipped += this.followed - next_offset;
-    return records;
+  /**
+   * Yields the records since the last call.
+   * @param {boolean} maySkip Skip to the newest records if one fetch cannot hold all of them.
+   */
+  async *news(maySkip) {
+    const logEnd = await this.findLogEnd();
+    for (let fetches = 0; fetches < NEWS_FETCHES_MAX && this.followed < logEnd; fetches++) {
+      const from = maySkip ? Math.max(this.followed, this.stableEnd - STEP_MAX) : this.followed;
+      const { records, next, stableEnd } = await this.step(from, logEnd, 8 * STEP_BYTES);
+      this.skipped += from - this.followed;
+      [this.followed, this.stableEnd, this.logEnd] = [next, Math.min(stableEnd, logEnd), logEnd];
+      yield* records;
+      if (next >= stableEnd) return;
+    }
   }
 }
+
+/** @param {Reader} reader */
+export const nameOf = ({ place }) => `${place.topic}/${place.partition}`;
 
 /**
  * Merges by time; each partition keeps its order.

@@ -5,17 +5,19 @@
 /** @import {Page} from "../route.js" */
 /** @import {Found} from "../scan.js" */
 
-import { call, optional } from "../api.js";
+import { optional } from "../api.js";
+import { omissions, progress, scope } from "../coverage.js";
 import { shown } from "../decode.js";
 import { h } from "../dom.js";
 import { exportResults } from "../export.js";
-import { count, exactTime, plural, sum } from "../format.js";
+import { exactTime, ZONE } from "../format.js";
 import { findTopic } from "../gather.js";
 import { inspect, preview } from "../payload.js";
-import { param, redraw, setParams } from "../route.js";
-import { LINEARIZABLE } from "../scan.js";
+import { paramsOf, typedTime } from "../query.js";
+import { param, pushParams, redraw, setParams } from "../route.js";
+import { Reader } from "../scan.js";
 import { Search } from "../search.js";
-import { button, choice, code, empty, facts, field, form, link, muted, problem, table, warnings } from "../widgets.js";
+import { badge, button, choice, code, empty, facts, field, form, link, muted, problem, table } from "../widgets.js";
 import { topicHeading } from "./topic.js";
 
 const STARTS = { "": "Newest", oldest: "Oldest", time: "A time", offset: "An offset" };
@@ -51,109 +53,132 @@ function currentValue(topic, { current, rows }) {
   return h("section.card", { "aria-label": "Current value" }, about);
 }
 
-/** @type {(topic: string, search: Search) => Child} */
-function results(topic, search) {
-  const { rows, read, rest, isRunning, error, missing } = search;
-  const skipped = sum(search.readers, (reader) => reader.skipped);
-  const passed = search.key ? sum(search.readers, (reader) => reader.passed) : read;
-  const isBlank = !passed && !isRunning && !missing.length && !param("from");
-  const none = isBlank
-    ? empty("No records yet.", `echo hello | duramen produce ${topic}`)
-    : empty(isRunning ? "Searching…" : `No record found${rest ? " so far" : ""}.`);
+/** Tells a decoded value from text that only looks like one. @param {Found} record */
+function schemaOf({ value, decoded }) {
+  if (decoded?.value?.json) return muted(`schema ${decoded.value.id}`);
+  return value && badge(decoded?.value ? "not decoded" : "no schema", "warn");
+}
+
+/** Explains an empty list. It claims that there is no match only if all was read. @param {Search} search */
+function noRows(search) {
+  const { topic, query, readers, isRunning, isFinished, rest } = search;
+  if (isRunning) return empty("Searching…");
+  if (omissions(search).length) return empty("No match in what could be read. The search is incomplete.");
+  if (!isFinished) return empty(`No match so far.${rest && !param("live") ? " Read more to continue." : ""}`);
+  if (readers.some(({ start, followed }) => start < followed)) return empty("No record found.");
+  if (readers.some(({ start }) => start > 0)) return empty("No records are left: all have been deleted.");
+  const partition = query.partition && ` --partition ${query.partition}`;
+  return empty("No records yet.", `echo hello | duramen produce ${topic.name}${partition}`);
+}
+
+/** @param {Search} search */
+function results(search) {
+  const { topic, rows, rest, isRunning, flaw } = search;
+  if (flaw) return problem(flaw);
   const list = table(
     "Records",
     rows,
     {
-      "#Offset": (record) => button(record.offset, () => show(topic, record), { class: "link cover" }),
+      "#Offset": (record) => button(record.offset, () => show(topic.name, record), { class: "link cover" }),
       "#Partition": ({ partition }) => partition,
       Time: ({ timestamp_ms }) => muted(exactTime(timestamp_ms)),
+      ...(rows.some(({ decoded }) => decoded?.value) && { Schema: schemaOf }),
       Key: (record) => preview(shown(record, "key")),
       Value: (record) => preview(shown(record, "value")),
     },
-    { none, key: ({ partition, offset }) => `${partition}/${offset}` },
+    { none: noRows(search), key: ({ partition, offset }) => `${partition}/${offset}` },
   );
-  const summary = [
-    `${count(rows.length)} shown of ${plural(passed, search.key ? "offset" : "record")} read`,
-    skipped > 0 && `; ${count(skipped)} skipped to keep up`,
-  ];
   const more = rest && !param("live") && button("Read more", () => search.more(), { "aria-disabled": `${isRunning}` });
   return [
-    problem(error),
-    warnings(missing),
-    currentValue(topic, search),
-    h("section.card.records", {}, list, h("div.row.foot", {}, muted(summary), more)),
+    h("div.stack", {}, scope(search), omissions(search)),
+    currentValue(topic.name, search),
+    h("section.card.records", {}, list, h("div.row.foot", {}, muted(progress(search)), more)),
   ];
 }
 
 /** @type {Page} */
 export function records(left) {
   const name = param("topic");
-  let search = new Search();
+  /** @type {Search | undefined} */
+  let search;
   let isNew = true;
   /** What the form shows, before it is submitted. */
   let from = param("from");
-  left.addEventListener("abort", () => search.stop());
+  left.addEventListener("abort", () => search?.stop());
 
-  /** @param {Record<string, string>} params */
-  const again = (params) => {
+  /**
+   * Moves what the form shows into the URL, so that no button ignores what was typed. Returns whether it is valid.
+   * @param {Record<string, string>} changed
+   */
+  const apply = (changed = {}) => {
+    const fields = /** @type {HTMLFormElement} */ (document.querySelector("main form"));
+    if (!changed.live && !fields.reportValidity()) return false;
+    const params = { ...paramsOf(new FormData(fields)), live: from ? "" : param("live"), ...changed };
+    from = params.from;
+    if (pushParams(params)) isNew = true;
+    fields.reset();
+    return true;
+  };
+  const searchAgain = () => {
     isNew = true;
-    setParams(params);
+    apply();
   };
   /** @param {{target: HTMLSelectElement}} event */
   const oninput = ({ target }) => {
     from = target.value;
     redraw();
   };
-  const switchLive = () => {
-    if (param("live")) return setParams({ live: "" });
-    from = "";
-    document.querySelector("form")?.reset();
-    again({ live: "1", from, at: "" });
-  };
+  const switchLive = () => (param("live") ? setParams({ live: "" }) : apply({ live: "1", from: "", at: "" }));
   /**
    * Waits until this node can read a newly produced record, because a follower gets it shortly after the leader.
-   * @param {number} partition
+   * @type {(topic: MetadataTopic, partition: number) => Promise<void>}
    */
-  const stored = async (partition) => {
-    await optional(call("Log/FetchOnce", { topic: name, partition, end: true, consistency: LINEARIZABLE }));
+  const stored = async (topic, partition) => {
+    await optional(new Reader(topic, partition).findLogEnd(true));
     isNew ||= !param("live");
   };
   /** @param {MetadataTopic} topic */
-  const searchForm = (topic) =>
-    form(
+  const searchForm = (topic) => {
+    const partitions = new Set([...topic.partitions.map(({ partition }) => `${partition}`), param("partition")]);
+    const at = from === param("from") ? param("at") : "";
+    return form(
       "fields",
-      (values) => again({ at: "", ...values, live: from ? "" : param("live") }),
+      searchAgain,
       field("Contains", "text", { type: "search", value: param("text"), placeholder: "any text" }),
       field("Key is", "key", { value: param("key"), placeholder: "any key" }),
-      choice("Partition", "partition", [["", "All"], ...topic.partitions.map(({ partition }) => [`${partition}`])]),
+      choice("Partition", "partition", [["", "All"], ...[...partitions].filter(Boolean).map((number) => [number])]),
       choice("Start at", "from", Object.entries(STARTS), { oninput }),
-      from === "time" && field("Time", "at", { type: "datetime-local", step: 1, required: true, value: param("at") }),
-      from === "offset" && field("Offset", "at", { type: "number", min: 0, required: true, value: param("at") }),
+      from === "time" &&
+        field(`Time (${ZONE})`, "at", { type: "datetime-local", step: 1, required: true, value: typedTime(at) }),
+      from === "offset" && field("Offset", "at", { type: "number", min: 0, required: true, value: at }),
       h(
         "div.row",
         {},
         h("button", {}, "Search"),
         button("Live tail", switchLive, { "aria-pressed": `${!!param("live")}` }),
-        (!!param("bytes") || search.rows.some((record) => record.decoded)) &&
-          button("Show bytes", () => again({ bytes: param("bytes") ? "" : "1" }), {
+        (!!param("bytes") || search?.rows.some((record) => record.decoded)) &&
+          button("Show bytes", () => apply({ bytes: param("bytes") ? "" : "1" }), {
             "aria-pressed": `${!!param("bytes")}`,
           }),
-        button("Download results", () => exportResults(topic)),
+        button("Download results", () => apply() && exportResults(topic)),
       ),
     );
+  };
 
   return async () => {
     const { topic } = await findTopic(name);
-    if (isNew || search.readers.length === 0) {
+    if (isNew || !search?.readers.length || search.topic.id !== topic.id) {
       isNew = false;
-      search.stop();
-      const next = new Search();
-      await next.open(topic);
+      const next = await new Search(topic).open();
+      search?.stop();
       search = next;
       if (!left.aborted) search.more();
-      // The lookup is not awaited, because in a large topic it takes as long as the search.
-      if (!left.aborted) search.lookUp(topic).catch(() => {});
+      if (!left.aborted) search.lookUp();
     } else if (param("live")) await search.follow(topic);
-    return () => [topicHeading(topic, stored), searchForm(topic), results(name, search)];
+    return () => [
+      topicHeading(topic, (partition) => stored(topic, partition)),
+      searchForm(topic),
+      search && results(search),
+    ];
   };
 }
