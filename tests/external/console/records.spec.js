@@ -187,6 +187,20 @@ test("text is stored in a topic with a schema only on request, and does not look
   await look(page, "schema-column");
 });
 
+test("JSON is encoded with the topic's schemas, as the command line encodes it", async ({ page, cluster }) => {
+  const { sees, produce } = user(page);
+  cluster.create("encoded --partitions 7");
+  cluster.schemas("encoded");
+  cluster.run("schema add encoded-key -", '"string"');
+  const json = '{"order":9007199254740993,"note":"é"}';
+  cluster.run("produce encoded --encode --encode-key --partition key -k ada", json);
+  await cluster.open(page, "records?topic=encoded");
+  await produce(json, "ada");
+  await sees("at offset 1");
+  const [first, second] = parsed(cluster.run("consume encoded --format json"));
+  expect(second).toEqual({ ...first, offset: 1, timestamp: second.timestamp });
+});
+
 test("Live tail finds every match in a burst, and says what it skips without a filter", async ({ page, cluster }) => {
   const { press, type, sees } = user(page);
   cluster.create("burst");
