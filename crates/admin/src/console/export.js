@@ -4,6 +4,7 @@
 /** @import {Child} from "./dom.js" */
 /** @import {Found} from "./scan.js" */
 /** @import {Asking} from "./widgets.js" */
+import { optional } from "./api.js";
 import { omissions, unreadable } from "./coverage.js";
 import { shown } from "./decode.js";
 import { h } from "./dom.js";
@@ -83,7 +84,8 @@ export function exportResults(topic) {
     const { extension, header = "", line } = FORMATS[format];
     try {
       outcome = undefined;
-      search = new Search((await findTopic(topic.name)).topic);
+      // If the topic cannot be looked up again, the first read fails with a more precise reason.
+      search = new Search((await optional(findTopic(topic.name)))?.topic ?? topic);
       const lines = await matchingLines(search, line, asking);
       if (!asking.isOpen()) return;
       download(`${topic.name}.${extension}`, header + lines.join(""));
