@@ -33,6 +33,7 @@ fn subjects_follow_their_topics_and_references_those_that_use_them() {
     let int = body(r#""int""#);
     let level = r#"{"compatibility":"NONE"}"#;
     let decoded = r#"["AAAAAAIA"]"#;
+    let null = r#"{"subject":"orders-value","text":"null"}"#;
     for node in 1..=3 {
         for (who, line, body, status) in [
             ("reader", "GET /schemas/ids/2", "", 200),
@@ -49,6 +50,8 @@ fn subjects_follow_their_topics_and_references_those_that_use_them() {
             ("other", "PUT /config", level, 403),
             ("other", "PUT /mode/mail-value", r#"{"mode":"IMPORT"}"#, 403),
             ("other", "DELETE /subjects/orders-value", "", 403),
+            ("writer", "POST /v1/schemas/encode", null, 200),
+            ("other", "POST /v1/schemas/encode", null, 403),
             ("other", "GET /schemas/ids/1", "", 403),
             ("other", "GET /schemas/ids/2/versions", "", 403),
             ("other", "GET /subjects/missing/versions", "", 403),

@@ -4,7 +4,7 @@ use super::{at, ends, records, refused};
 use crate::frontends::kafka::Client;
 use crate::harness::binary::{Binary, http};
 use crate::harness::{client_at, one_record};
-use duramen::testing::{Cluster, TestNode, block_on, until};
+use duramen::testing::{Cluster, TestNode, block_on};
 use duramen_client::partition_of_key;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use kafka_protocol::ResponseError;

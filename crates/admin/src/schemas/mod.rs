@@ -5,6 +5,7 @@
 mod config;
 mod decode;
 mod delete;
+mod encode;
 mod error;
 mod import;
 mod indexes;
@@ -184,12 +185,15 @@ impl SchemaRegistry {
         client: &RegistryCaller,
         request: &Arc<RegistryRequest>,
     ) -> Result<RegistryResponseWithEdits, RegistryApiError> {
-        use RegistryOperation::{Check, Decode, Lookup, Register, Restore};
+        use RegistryOperation::{Check, Decode, Encode, Lookup, Register, Restore};
         let parses = request.query.is_serialized
             || request.query.check_indexes
-            || matches!(request.operation, Register(_) | Lookup(_) | Check(..) | Decode | Restore);
+            || matches!(
+                request.operation,
+                Register(_) | Lookup(_) | Check(..) | Decode | Encode | Restore
+            );
         let workers = match request.operation {
-            Decode => &self.decoders,
+            Decode | Encode => &self.decoders,
             _ if parses => &self.parsers,
             _ => &self.readers,
         };

@@ -57,6 +57,8 @@ pub enum RegistryOperation {
     Overview,
     /// An extension to Confluent's API: converts keys and values to JSON.
     Decode,
+    /// An extension to Confluent's API: converts JSON to a key or a value.
+    Encode,
     /// An extension to Confluent's API: adds the schemas of topics that are restored from a backup.
     Restore,
 }
@@ -166,6 +168,7 @@ fn operation(method: &str, parts: &[&str]) -> Result<Option<RegistryOperation>, 
         }
         ("GET", ["v1", "schemas"]) => Overview,
         ("POST", ["v1", "schemas", "decode"]) => Decode,
+        ("POST", ["v1", "schemas", "encode"]) => Encode,
         ("POST", ["v1", "schemas", "restore"]) => Restore,
         _ => return Ok(None),
     }))

@@ -71,6 +71,7 @@ impl RegistryRequestHandler<'_> {
             Unset(setting, subject) => self.unset(*setting, subject)?,
             Overview => self.overview()?.into(),
             Decode => self.decode()?.into(),
+            Encode => self.encode()?.into(),
             Restore => self.restore()?,
         };
         if outcome.body.len() > RESPONSE_BYTES_MAX {
