@@ -4,7 +4,15 @@
 import { decode, encode, learn } from "./protobuf.js";
 
 /** Status codes of gRPC. */
-export const CODE = { unknown: 2, denied: 7, outOfRange: 11, unimplemented: 12, unavailable: 14, unauthenticated: 16 };
+export const CODE = {
+  unknown: 2,
+  denied: 7,
+  failedPrecondition: 9,
+  outOfRange: 11,
+  unimplemented: 12,
+  unavailable: 14,
+  unauthenticated: 16,
+};
 /** A little more than the node's own deadline. */
 const WAIT_MS_MAX = 35_000;
 const SILENT_AFTER_MS = 3000;
@@ -13,16 +21,34 @@ const FRAME_HEAD = 5;
 const TRAILERS = 0x80;
 
 export class Refusal extends Error {
-  /** @param {number} code @param {string} message @param {string} details The encoded details of a gRPC status. */
-  constructor(code, message, details = "") {
+  /**
+   * @param {number} code
+   * @param {string} message
+   * @param {string} details The encoded details of a gRPC status.
+   * @param {string} httpCode The code in the body of an HTTP error.
+   */
+  constructor(code, message, details = "", httpCode = "") {
     super(message);
     this.code = code;
     this.details = details;
+    this.httpCode = httpCode;
   }
 }
 
 /** @type {(error: unknown, code: number) => boolean} */
 export const hasCode = (error, code) => error instanceof Refusal && error.code === code;
+
+/**
+ * Whether an error has a reason, such as `DELETES_RECORDS`. In the encoded details of a gRPC status, a reason is a
+ * string that follows its length.
+ * @type {(error: unknown, reason: string) => boolean}
+ */
+export const hasReason = (error, reason) =>
+  error instanceof Refusal &&
+  (error.httpCode === reason.toLowerCase() || error.details.includes(String.fromCharCode(reason.length) + reason));
+
+/** Whether the node cannot check permissions, as when its cluster has lost the majority. @param {unknown} error */
+export const isUndecided = (error) => hasReason(error, "POLICY_NOT_KNOWN_YET");
 
 /**
  * Denied requests. Polling does not repeat them, because each would add a line to the audit log.
@@ -36,10 +62,14 @@ const silent = new Map();
 /** Returns the Authorization header for this tab, which is empty before the user signs in. */
 export const authorization = () => sessionStorage.getItem("authorization") ?? "";
 
+/** Returns the name that the user last signed in with. */
+export const userName = () => sessionStorage.getItem("user") ?? "";
+
 /** Keeps a token, or a name and a password, until the tab is closed. @param {Record<string, string>} typed */
 export function authorize({ token = "", user = "", password = "" }) {
   const basic = `Basic ${btoa(String.fromCharCode(...new TextEncoder().encode(`${user.trim()}:${password}`)))}`;
   sessionStorage.setItem("authorization", token ? `Bearer ${token.trim()}` : user ? basic : "");
+  sessionStorage.setItem("user", token ? "" : user.trim());
 }
 
 /** Wraps a request whose response a page can do without. @type {<T>(answer: Promise<T>) => Promise<T | undefined>} */
@@ -62,9 +92,11 @@ export async function send(path, init = {}, key = path) {
   return response;
 }
 
+export const noResponse = () => new Refusal(CODE.unavailable, `the node at ${location.host} does not respond`);
+
 /** @returns {never} */
 function unreachable() {
-  throw new Refusal(CODE.unavailable, `the node at ${location.host} does not respond`);
+  throw noResponse();
 }
 
 /** @param {Headers} headers */
@@ -79,7 +111,12 @@ function grpcRefusal(headers) {
 async function httpRefusal(response) {
   const body = await response.json().catch(() => ({}));
   const code = { 401: CODE.unauthenticated, 403: CODE.denied }[response.status] ?? CODE.unknown;
-  return new Refusal(code, body.error?.message ?? body.message ?? `HTTP status ${response.status}`);
+  return new Refusal(
+    code,
+    body.error?.message ?? body.message ?? `HTTP status ${response.status}`,
+    "",
+    body.error?.code,
+  );
 }
 
 /** @param {string} what */

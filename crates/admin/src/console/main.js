@@ -2,10 +2,13 @@
 
 /** @import {Child} from "./dom.js" */
 /** @import {Page} from "./route.js" */
-import { authorization, CODE, call, denied, hasCode } from "./api.js";
+/** @import {Permission} from "./permissions.js" */
+import { authorization, CODE, call, denied, hasCode, isUndecided, noResponse } from "./api.js";
 import { h, update } from "./dom.js";
-import { troubles } from "./explain.js";
+import { distinct, troubles } from "./explain.js";
+import { plural } from "./format.js";
 import { nodeName } from "./gather.js";
+import { watchingNode } from "./liveness.js";
 import { allAlerts } from "./members.js";
 import { learnNames } from "./names.js";
 import { access } from "./pages/access.js";
@@ -29,14 +32,18 @@ import { topic } from "./pages/topic.js";
 import { topics } from "./pages/topics.js";
 import { transactions } from "./pages/transactions.js";
 import { users } from "./pages/users.js";
+import { forgetDenials, lacks, learnPermissions } from "./permissions.js";
 import { href, pageName, param } from "./route.js";
 import { switchTheme } from "./theme.js";
+import { toasts } from "./toasts.js";
 import { badge, button, empty, heading, muted, problem } from "./widgets.js";
 
 const POLL_MS = 2000;
 const POLL_MENU_MS = 6000;
 /** The shorter poll interval for the live tail, and after the first response, because a rate needs two samples. */
 const POLL_SOON_MS = 500;
+/** Each try of a denied page adds a line to the audit log, so the interval doubles up to this limit. */
+const POLL_DENIED_MS_MAX = 60_000;
 
 /** Each entry has a title, its pages, and an icon. @type {[string, Record<string, Page>, string][]} */
 const MENU = [
@@ -57,11 +64,27 @@ const MENU = [
   ["Settings", { settings }, "M2 4.5h12M2 11.5h12M6 2v5M10 9v5"],
 ];
 
+/**
+ * The entries that open only with a cluster-wide permission. Any one of those listed is enough.
+ * @type {Record<string, Permission[]>}
+ */
+const NEEDS = {
+  Services: ["observe"],
+  Cluster: ["describe"],
+  Users: ["describe", "admin"],
+  Access: ["admin"],
+  Actors: ["observe"],
+  Requests: ["observe"],
+  Alerts: ["observe"],
+  Crashes: ["observe"],
+  Settings: ["observe"],
+};
+
 const frame = h("div.frame");
 /**
- * The page that is open.
+ * The page that is open. `denials` counts the loads in a row that the node has not permitted.
  * @type {{id: number, left: AbortController, load: ReturnType<Page>, view?: () => Child, error?: unknown,
- *   isLoading?: boolean, isStale?: boolean}}
+ *   isLoading?: boolean, isStale?: boolean, denials: number}}
  */
 let visit;
 /** The number of problems to show beside each menu entry. @type {Record<string, number | undefined>} */
@@ -80,7 +103,7 @@ function open() {
   denied.clear();
   document.querySelector("dialog")?.close();
   const left = new AbortController();
-  visit = { id: (visit?.id ?? 0) + 1, left, load: (entry()?.[1][pageName()] ?? noSuchPage)(left.signal) };
+  visit = { id: (visit?.id ?? 0) + 1, left, denials: 0, load: (entry()?.[1][pageName()] ?? noSuchPage)(left.signal) };
   draw();
   scrollTo(0, 0);
   load();
@@ -94,18 +117,29 @@ async function load() {
   clearTimeout(timer);
   const isSoon = !mine.view || param("live");
   mine.isLoading = true;
+  if (mine.denials) denied.clear();
+  /** @param {boolean} isLive */
+  const report = (isLive) => {
+    if (isLive) return;
+    mine.error = noResponse();
+    draw();
+  };
   try {
-    mine.view = await mine.load();
+    mine.view = await watchingNode(mine.load(), report);
     mine.error = undefined;
-    loadFrame();
+    if (mine.denials) reloadFrame();
+    else loadFrame();
   } catch (error) {
     mine.error = error;
+    if (hasCode(error, CODE.denied)) learnPermissions().then(draw);
   }
+  mine.denials = hasCode(mine.error, CODE.denied) || isUndecided(mine.error) ? mine.denials + 1 : 0;
   mine.isLoading = false;
   if (mine !== visit) return;
   draw();
   if (hasCode(mine.error, CODE.unauthenticated)) return;
-  timer = mine.isStale ? setTimeout(load) : setTimeout(poll, isSoon && !mine.error ? POLL_SOON_MS : POLL_MS);
+  const pollMs = mine.denials ? Math.min(POLL_MS * 2 ** (mine.denials - 1), POLL_DENIED_MS_MAX) : POLL_MS;
+  timer = mine.isStale ? setTimeout(load) : setTimeout(poll, isSoon && !mine.error ? POLL_SOON_MS : pollMs);
 }
 
 function poll() {
@@ -114,20 +148,29 @@ function poll() {
 
 let frameLoadedAt = -Infinity;
 
+/** Loads the frame at once, because the user's permissions have changed. */
+function reloadFrame() {
+  forgetDenials();
+  frameLoadedAt = -Infinity;
+  loadFrame();
+}
+
 async function loadFrame() {
   if (performance.now() - frameLoadedAt < POLL_MENU_MS) return;
   frameLoadedAt = performance.now();
+  await learnPermissions();
+  draw();
   const unknown = () => undefined;
-  const [found, raised, status] = await Promise.all([
-    call("Observe/Explain").catch(unknown),
-    allAlerts().catch(unknown),
-    node ? undefined : call("Admin/ClusterStatus").catch(unknown),
+  const [found, raised, metadata] = await Promise.all([
+    lacks("observe") ? undefined : call("Observe/Explain").catch(unknown),
+    lacks("observe") ? undefined : allAlerts().catch(unknown),
+    node ? undefined : call("Log/Metadata").catch(unknown),
     learnNames().catch(unknown),
   ]);
   // A node whose alerts cannot be read counts as one alert.
   const open = raised && raised.alerts.filter((alert) => !alert.ended_ms).length + raised.missing.length;
-  findings = { Actors: troubles(found).length, Alerts: open };
-  if (status?.node) node = nodeName(status, status.node);
+  findings = { Actors: distinct(troubles(found)).length, Alerts: open };
+  if (metadata?.node) node = nodeName(metadata, metadata.node);
   draw();
 }
 
@@ -135,6 +178,7 @@ function content() {
   const { view, error } = visit;
   if (hasCode(error, CODE.unauthenticated)) return signIn("Sign in", error);
   if (hasCode(error, CODE.denied)) return signIn("Not permitted", error);
+  if (!view && isUndecided(error)) return signIn("Only super users can sign in", error);
   if (!view) return [heading(entry()?.[0] ?? "", ""), problem(error) || empty("Loading…")];
   return [problem(error instanceof Error && `This page is out of date: ${error.message}`), view()];
 }
@@ -145,20 +189,27 @@ function pause() {
   poll();
 }
 
-function draw() {
-  const links = MENU.map(([title, pages, d]) => {
+function menu() {
+  const permitted = MENU.filter(([title]) => title === entry()?.[0] || !NEEDS[title]?.every(lacks));
+  const links = permitted.map(([title, pages, d]) => {
     const attributes = { href: href(Object.keys(pages)[0]), "aria-current": title === entry()?.[0] && "page" };
     const icon = h("svg", { viewBox: "0 0 16 16", "aria-hidden": "true" }, h("path", { d }));
-    return h("a", attributes, icon, title, !!findings[title] && badge(`${findings[title]}`));
+    return h("a", { ...attributes, "data-key": title }, icon, title, !!findings[title] && badge(`${findings[title]}`));
   });
-  const logo = h("img", { src: "console/logo.svg", alt: "" });
+  const hidden = MENU.length - permitted.length;
+  const note = hidden > 0 && h("p.muted", {}, `Your permissions hide ${plural(hidden, "page")}.`);
+  return h("nav", { "aria-label": "Pages" }, links, note);
+}
+
+function draw() {
+  const state = { "aria-busy": `${!visit.view && !visit.error}`, "data-outdated": !!visit.error };
   update(frame, [
     h(
       "header",
       {},
       button("Skip to content", focusMain, { class: "skip" }),
-      h("div.brand", {}, logo, h("strong", {}, "duramen"), muted(node ? `node ${node}` : location.host)),
-      h("nav", { "aria-label": "Pages" }, links),
+      h("div.brand", {}, h("span.logo"), h("strong", {}, "duramen"), muted(node ? `node ${node}` : location.host)),
+      menu(),
       h(
         "div.row.tools",
         {},
@@ -167,7 +218,7 @@ function draw() {
         !!authorization() && button("Sign out", () => signInAs({})),
       ),
     ),
-    h("main.stack", { tabindex: -1, "data-key": visit.id, "aria-busy": `${!visit.view && !visit.error}` }, content()),
+    h("main.stack", { tabindex: -1, "data-key": visit.id, ...state }, content()),
   ]);
   document.title = `${frame.querySelector("h1")?.textContent} · duramen`;
 }
@@ -179,5 +230,7 @@ addEventListener("hashchange", () => {
 addEventListener("redraw", draw);
 addEventListener("refresh", load);
 document.addEventListener("visibilitychange", poll);
-document.body.append(frame, h("div.toasts", { role: "status" }));
+// A user who returns from another window may have just been granted the permission.
+addEventListener("focus", () => visit.denials && poll());
+document.body.append(frame, toasts);
 open();

@@ -6,11 +6,11 @@ import { denied } from "./api.js";
 import { h, update } from "./dom.js";
 import { count } from "./format.js";
 import { href, param, refresh, setParams } from "./route.js";
+import { showFailure, showSuccess } from "./toasts.js";
 
 const GOOD = ["running", "serving", "alive", "active", "healthy", "done"];
 const BAD = ["quarantined", "dead", "hung", "panic", "panicked", "failed", "no_leader", "no_majority", "disk_full"];
 const NEUTRAL = ["Empty", "Stable", "unknown", "internal", "removed", "left", "ended", "controller", "this node"];
-const TOAST_MS = 6000;
 
 /** @param {string} state */
 export const toneOf = (state) =>
@@ -29,12 +29,17 @@ export const code = (text) => h("code", {}, text);
 export const muted = (text) => h("span.muted", {}, text);
 /** @param {Child} text */
 export const prose = (text) => h("div.prose", {}, text);
+/** Renders a sentence of the node, which puts commands between backticks. @type {(text: string) => Child} */
+export const withCode = (text) => text.split(/`([^`]+)`/).map((piece, index) => (index % 2 ? code(piece) : piece));
 /** @param {unknown} error */
-export const problem = (error) =>
-  !!error && h("p.notice.bad", { role: "alert" }, error instanceof Error ? error.message : `${error}`);
+const messageOf = (error) => withCode(error instanceof Error ? error.message : `${error}`);
+/** @param {unknown} error */
+export const problem = (error) => !!error && h("p.notice.bad", { role: "alert" }, messageOf(error));
 /** @param {string[]} sentences */
 export const warnings = (sentences) =>
-  h("div.stack", {}, firstOf(sentences.map((text) => h("p.notice.warn", {}, text))));
+  h("div.stack", {}, firstOf(sentences.map((text) => h("p.notice.warn", {}, withCode(text)))));
+/** Says, below a list, what the list leaves out. @param {string} sentence */
+export const footnote = (sentence) => h("p.foot.muted", {}, withCode(sentence));
 
 /** Shows the first few items, and collapses the rest. @type {(items: Node[]) => Child} */
 export function firstOf(items) {
@@ -92,13 +97,14 @@ export function table(label, rows, columns, { none, key } = {}) {
 
 /**
  * Paginates a list, and returns the current rows and the pager. `name` is the URL parameter with the page number.
- * @type {<T>(all: T[], size: number, name?: string) => {rows: T[], pager: Child}}
+ * If only the beginning of the list is loaded, `total` is its whole length.
+ * @type {<T>(all: T[], size: number, name?: string, total?: number) => {rows: T[], pager: Child}}
  */
-export function paged(all, size, name = "page") {
-  const last = Math.ceil(all.length / size) - 1;
+export function paged(all, size, name = "page", total = all.length) {
+  const last = Math.ceil(total / size) - 1;
   const page = Math.max(0, Math.min(Number(param(name)) || 0, last));
   const rows = all.slice(page * size, (page + 1) * size);
-  const range = muted(`${count(page * size + 1)} to ${count(page * size + rows.length)} of ${count(all.length)}`);
+  const range = muted(`${count(page * size + 1)} to ${count(Math.min((page + 1) * size, total))} of ${count(total)}`);
   const previous = button("Previous", () => setParams({ [name]: page - 1 }), { disabled: page === 0 });
   const next = button("Next", () => setParams({ [name]: page + 1 }), { disabled: page === last });
   return { rows, pager: last > 0 && h("div.row.foot", {}, range, previous, next) };
@@ -142,16 +148,37 @@ export function form(kind, submit, ...content) {
 }
 
 /**
- * Opens a dialog.
+ * Opens a dialog. Escape closes it only while nothing has been typed into it.
  * @type {(title: string, view: () => Child) => {draw: () => void, close: () => void, isOpen: () => boolean}}
  */
 export function dialog(title, view) {
-  const element = /** @type {HTMLDialogElement} */ (
-    h("dialog", { "aria-label": title, onclose: () => element.remove() })
-  );
+  let [hasInput, isKeptOpen] = [false, false];
+  /** @param {KeyboardEvent} event */
+  const onkeydown = (event) => {
+    if (event.key !== "Escape" || !hasInput) return;
+    // Browsers let a page prevent only the first `cancel` event, but every key press.
+    event.preventDefault();
+    isKeptOpen = true;
+    draw();
+  };
+  /** @param {Event} event */
+  const oninput = ({ target }) => {
+    hasInput ||= !(target instanceof HTMLSelectElement);
+  };
+  const onclose = () => {
+    removeEventListener("keydown", onkeydown);
+    element.remove();
+  };
+  const element = /** @type {HTMLDialogElement} */ (h("dialog", { "aria-label": title, oninput, onclose }));
   const close = () => element.close();
   const draw = () =>
-    update(element, [h("h2", {}, title), view(), button("×", close, { class: "close", "aria-label": "Close" })]);
+    update(element, [
+      h("h2", {}, title),
+      view(),
+      button("×", close, { class: "close", "aria-label": "Close" }),
+      isKeptOpen && h("p.muted", { role: "status" }, "To discard what you have typed, close the dialog with ×."),
+    ]);
+  addEventListener("keydown", onkeydown);
   draw();
   document.body.append(element);
   element.showModal();
@@ -160,7 +187,7 @@ export function dialog(title, view) {
 
 /**
  * Opens a confirmation dialog. `act` returns a success message, or undefined if the dialog has a further step.
- * `isOpen` becomes false when the user closes the dialog.
+ * `isOpen` becomes false when the user closes the dialog. The outcome of `act` is then reported on the page.
  * @typedef {{draw: () => void, isOpen: () => boolean}} Asking
  * @param {string} title
  * @param {string | (() => string)} verb
@@ -187,14 +214,13 @@ export function ask(title, verb, fields, act, tone = "") {
       failure = error;
     }
     isBusy = false;
-    opened.draw();
+    if (opened.isOpen()) opened.draw();
+    else showFailure([`${title}: `, messageOf(failure ?? "not done, because the dialog was closed")]);
   };
   /** @param {string} done */
   const finish = (done) => {
-    const toast = h("p.card", {}, done);
     opened.close();
-    document.querySelector(".toasts")?.append(toast);
-    setTimeout(() => toast.remove(), TOAST_MS);
+    showSuccess(withCode(done));
     refresh();
   };
   const confirm = () =>
@@ -204,15 +230,26 @@ export function ask(title, verb, fields, act, tone = "") {
   const opened = dialog(title, view);
 }
 
+/** Asks for a name, to confirm a change that cannot be undone. @param {string} name */
+export const nameField = (name) => field(`Type "${name}" to continue`, "name", { required: true });
+
+/**
+ * Fails unless the name was typed into the `nameField`.
+ * @type {(typed: Record<string, string>, name: string, outcome: string) => void}
+ */
+export function checkName(typed, name, outcome) {
+  if (typed.name?.trim() !== name.trim()) throw new Error(`${outcome}: type "${name}" exactly`);
+}
+
 /**
  * Deletes something after its name was typed, as the command line does.
  * @type {(title: string, consequence: () => Child, name: string, act: () => Promise<string>) => void}
  */
 export function askToDelete(title, consequence, name, act) {
-  const fields = () => [consequence(), field(`Type "${name}" to continue`, "name", { required: true })];
+  const fields = () => [consequence(), nameField(name)];
   /** @param {Record<string, string>} typed */
   const checked = async (typed) => {
-    if (typed.name.trim() !== name) throw new Error(`nothing was deleted: type "${name}" exactly`);
+    checkName(typed, name, "nothing was deleted");
     return act();
   };
   ask(title, "Delete", fields, checked, "danger");
