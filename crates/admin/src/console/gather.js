@@ -9,6 +9,7 @@ import { CODE, call, optional, Refusal, stream } from "./api.js";
 const LAG_GROUPS_MAX = 50;
 const LAG_KEPT_MS = 10_000;
 const OFFSETS_TOPIC = "__consumer_offsets";
+const AUDIT_TOPIC = "_audit";
 
 /** @typedef {{nodes: {id: number, name: string}[]}} Named */
 
@@ -29,11 +30,34 @@ export function nodesUp({ nodes }) {
   return up === members.length ? `${up}` : `${up} of ${members.length}`;
 }
 
-/** @param {string} name */
+/** Whether each topic is internal, by its id. That never changes. @type {Map<number, boolean>} */
+const internalById = new Map();
+
+/** @param {MetadataTopic} topic */
+async function lookUpInternal({ id }) {
+  if (!internalById.has(id)) {
+    // Both lists leave out what the user may not see, so neither is ever denied.
+    const [listed, queues] = await Promise.all([
+      optional(call("Admin/ListTopics")),
+      optional(call("Queue/ListNamespaces")),
+    ]);
+    const internal = [...(listed?.topics.filter(isInternal) ?? []), ...(queues?.namespaces ?? [])];
+    if (listed && queues)
+      internalById.set(
+        id,
+        internal.some((one) => one.id === id),
+      );
+  }
+  return !!internalById.get(id);
+}
+
+/** Looks a topic up. It `isReadOnly` if only the nodes may write, change or delete it. @param {string} name */
 export async function findTopic(name) {
   const cluster = await call("Log/Metadata", { topics: [name] });
   if (!cluster.topics.length) throw new Refusal(CODE.unknown, `there is no topic "${name}", or you may not use it`);
-  return { cluster, topic: cluster.topics[0] };
+  const [topic] = cluster.topics;
+  const isReadOnly = (name === AUDIT_TOPIC && !!cluster.access_control) || (await lookUpInternal(topic));
+  return { cluster, topic: { ...topic, isReadOnly } };
 }
 
 /**
@@ -89,14 +113,20 @@ export async function allGroups(cluster) {
   return { groups: (await Promise.all(lists)).flat().sort((a, b) => a.group.localeCompare(b.group)), missing };
 }
 
-/** Returns a function that finds the groups of each topic, the one that lags most first. */
+/**
+ * Returns a function that finds the groups of each topic, the one that lags most first. `missing` has a notice for the
+ * groups that it leaves out.
+ */
 export function lagByTopic() {
-  /** @type {{topic: string, group: string, lag: number}[]} */
-  let known = [];
+  /** @type {{lags: {topic: string, group: string, lag: number}[], missing: string[]}} */
+  let known = { lags: [], missing: [] };
   let askedAt = -Infinity;
   return async (/** @type {MetadataResponse} */ cluster) => {
     if (performance.now() - askedAt < LAG_KEPT_MS) return known;
-    const groups = (await allGroups(cluster)).groups.sort((a, b) => (b.unread ?? 0) - (a.unread ?? 0));
+    const { groups, missing } = await allGroups(cluster);
+    groups.sort((a, b) => (b.unread ?? 0) - (a.unread ?? 0));
+    if (groups.length > LAG_GROUPS_MAX)
+      missing.push(`The lag covers only the ${LAG_GROUPS_MAX} of ${groups.length} groups that lag most.`);
     const lags = groups.slice(0, LAG_GROUPS_MAX).map(async ({ group, node }) => {
       const described = await optional(call("Groups/DescribeGroup", { group }, { node }));
       const topics = [...Map.groupBy(described?.partitions ?? [], ({ topic }) => topic)];
@@ -106,11 +136,14 @@ export function lagByTopic() {
         lag: all.reduce((sum, one) => sum + (one.unread ?? 0), 0),
       }));
     });
-    known = (await Promise.all(lags)).flat().sort((a, b) => b.lag - a.lag);
+    known = { lags: (await Promise.all(lags)).flat().sort((a, b) => b.lag - a.lag), missing };
     askedAt = performance.now();
     return known;
   };
 }
+
+/** Whether the node has replaced a topic's name, because the user may not describe it. @param {string} name */
+export const isHidden = (name) => name.startsWith("(hidden-");
 
 /** Whether a topic holds the state of groups, queues or services. @param {TopicDescription} topic */
 export const isInternal = ({ settings }) => settings?.values.some(({ key }) => key === "internal");

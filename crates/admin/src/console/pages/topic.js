@@ -10,9 +10,11 @@ import { h } from "../dom.js";
 import { explanation, troubles } from "../explain.js";
 import { bytes, count, exactTime, perSecond, plural, sum } from "../format.js";
 import { findTopic, lagByTopic, nodeName, partitionsOf } from "../gather.js";
+import { lacks } from "../permissions.js";
 import { produce } from "../produce.js";
 import { href, pageName, param } from "../route.js";
 import { changeTopic, deleteTopic } from "../topic-actions.js";
+import { nodeDefaults, retentionOf, settingsOf } from "../topic-settings.js";
 import {
   badge,
   button,
@@ -20,12 +22,15 @@ import {
   DANGER,
   facts,
   firstOf,
+  footnote,
   heading,
   link,
   PRIMARY,
   paged,
   prose,
   table,
+  warnings,
+  withCode,
 } from "../widgets.js";
 
 const ROWS = 50;
@@ -34,7 +39,7 @@ const FAILED = ["disk_full", "damaged", "failed"];
 
 /**
  * Renders the heading and the tabs that a topic's Records and Partitions pages share.
- * @type {(topic: MetadataTopic, stored?: (partition: number) => unknown) => Child}
+ * @type {(topic: MetadataTopic & {isReadOnly?: boolean}, stored?: (partition: number) => unknown) => Child}
  */
 export function topicHeading(topic, stored) {
   const tabs = Object.entries({ records: "Records", topic: "Partitions" }).map(([page, title]) =>
@@ -43,10 +48,15 @@ export function topicHeading(topic, stored) {
   return [
     heading(
       topic.name,
-      `Topic with ${plural(topic.partitions.length, "partition")}`,
-      button("Change", () => changeTopic(topic)),
-      button("Delete", () => deleteTopic(topic.name), DANGER),
-      button("Produce", () => produce(topic, stored), PRIMARY),
+      [
+        `Topic with ${plural(topic.partitions.length, "partition")}`,
+        topic.isReadOnly && ", which only the nodes write",
+      ],
+      !topic.isReadOnly && [
+        button("Change", () => changeTopic(topic)),
+        button("Delete", () => deleteTopic(topic.name), DANGER),
+        button("Produce", () => produce(topic, stored), PRIMARY),
+      ],
     ),
     h("nav.tabs", { "aria-label": "Topic" }, tabs),
   ];
@@ -66,7 +76,7 @@ function partitions(cluster, topic, found) {
   };
   const list = table("Partitions", rows, {
     Partition: ({ partition }) => link(`${topic.name}/${partition}`, "records", { topic: topic.name, partition }),
-    State: ({ is }) => (is ? [badge(is.state), prose(is.reason)] : "–"),
+    State: ({ is }) => (is ? [badge(is.state), prose(withCode(is.reason))] : "–"),
     Leader: ({ leader }) => (leader ? nodeName(cluster, leader) : badge("no_leader")),
     Followers: ({ replicas, leader, is }) =>
       replicas.length > 1 ? replicas.filter((id) => id !== leader).map((id) => [follower(id, is), " "]) : "–",
@@ -86,36 +96,47 @@ function compaction(name, found) {
   const rows = all.sort((a, b) => b.dirty_bytes - a.dirty_bytes || a.id - b.id).slice(0, ROWS);
   const list = table("Compaction", rows, {
     Partition: ({ id }) => `${name}/${id}`,
-    State: ({ state, reason }) => [badge(state, FAILED.includes(state) ? "bad" : ""), " ", prose(reason)],
+    State: ({ state, reason }) => [badge(state, FAILED.includes(state) ? "bad" : ""), " ", prose(withCode(reason))],
     "#Kept": ({ cold_bytes }) => bytes(cold_bytes),
     "#Waiting": ({ dirty_bytes, open_bytes }) => bytes(dirty_bytes + open_bytes),
     "#Reclaimed": ({ reclaimed_bytes }) => bytes(reclaimed_bytes),
     "#Removed": ({ reclaimed_records }) => count(reclaimed_records),
     "Last run": ({ last_pass_ms }) => (last_pass_ms ? exactTime(last_pass_ms) : "–"),
   });
-  return card("Compaction", list);
+  const rest = `Only the ${ROWS} of ${count(all.length)} partitions with the most uncompacted bytes are listed.`;
+  return card("Compaction", list, all.length > ROWS && footnote(rest));
 }
 
 /** @type {Page} */
 export function topic() {
   const [name, findLags] = [param("topic"), lagByTopic()];
+  /** @type {Map<string, string> | undefined} */
+  let known;
   return async () => {
     const { cluster, topic } = await findTopic(name);
-    const [{ found, records, size, end }, lags, described, explained] = await Promise.all([
+    /** @type {string[]} */
+    const unread = [];
+    const [{ found, records, size, end }, { lags, missing }, described, explained, defaults] = await Promise.all([
       partitionsOf(topic, true),
       findLags(cluster),
-      optional(call("Admin/DescribeTopic", { name })),
-      optional(call("Observe/Explain")),
+      call("Admin/DescribeTopic", { name }).catch(({ message }) => {
+        unread.push(`Details of the topic are missing: ${message}`);
+      }),
+      lacks("observe") ? undefined : optional(call("Observe/Explain")),
+      known ?? nodeDefaults(),
     ]);
+    known = defaults;
     const waits = troubles(explained).filter(({ subject }) => subject.startsWith(`node/partitions/${name}/`));
     const [ends, kept, sizes] = Object.entries({ end, records, size }).map(([what, value]) =>
       sample(`${what} ${topic.id}`, value),
     );
     const hasHoles = [...found.values()].some((state) => state.compaction?.cold_files);
     const readers = lags.filter((lag) => lag.topic === name);
-    const settings = Object.fromEntries(described?.settings?.values.map(({ key, value }) => [key, value]) ?? []);
+    const settings = settingsOf(described ?? undefined);
+    const retention = settings.has("internal") ? {} : retentionOf(settings, defaults);
     return () => [
       topicHeading(topic),
+      warnings(unread),
       waits.length > 0 && card("Needs attention", firstOf(waits.map(explanation))),
       h(
         "div.charts",
@@ -126,15 +147,20 @@ export function topic() {
       ),
       partitions(cluster, topic, found),
       compaction(name, [...found.values()]),
-      readers.length > 0 &&
+      readers.length + missing.length > 0 &&
         card(
           "Consumer groups",
           table("Groups", readers, {
             Group: ({ group }) => link(group, "group", { group }),
             "#Lag": ({ lag }) => bar(lag, records ?? lag),
           }),
+          missing.map(footnote),
         ),
-      described && card("Settings", facts({ "Replication factor": described.replication_factor, ...settings })),
+      !!described &&
+        card(
+          "Settings",
+          facts({ "Replication factor": described.replication_factor, ...retention, ...Object.fromEntries(settings) }),
+        ),
     ];
   };
 }

@@ -5,20 +5,21 @@
 
 import { call, optional } from "../api.js";
 import { bar, rate, sample, spark } from "../charts.js";
-import { h } from "../dom.js";
 import { bytes, count, plural, sum } from "../format.js";
 import { isInternal, lagByTopic, partitionsOf } from "../gather.js";
+import { lacks } from "../permissions.js";
 import { param } from "../route.js";
+import { createTopic } from "../topic-actions.js";
 import {
-  ask,
   badge,
   button,
   card,
   empty,
-  field,
   filterBox,
+  footnote,
   heading,
   link,
+  muted,
   PRIMARY,
   paged,
   passes,
@@ -29,28 +30,12 @@ import {
 /** The rows per page. There are few because each row takes a request. */
 const ROWS = 20;
 
-function create() {
-  const fields = () => [
-    field("Name", "name", { required: true }),
-    h(
-      "div.fields",
-      {},
-      field("Partitions", "partitions", { type: "number", min: 1, max: 1e6, value: 1 }),
-      field("Replicas", "replicas", { type: "number", min: 1, max: 99, placeholder: "the node's default" }),
-    ),
-  ];
-  ask("New topic", "Create", fields, async ({ name, partitions, replicas }) => {
-    await call("Admin/CreateTopic", { name, partitions: Number(partitions), replication_factor: Number(replicas) });
-    return `Created the topic ${name}`;
-  });
-}
-
-/** @param {MetadataTopic} topic */
-async function rowOf(topic) {
-  const { found, records, size, end } = await partitionsOf(topic);
+/** @param {MetadataTopic} topic @param {boolean} mayDescribe */
+async function rowOf(topic, mayDescribe) {
+  const { found, records, size, end } = mayDescribe ? await partitionsOf(topic) : { found: new Map() };
   const faulty = [...found.values()].find(({ state }) => state !== "serving");
   const isLed = topic.partitions.every(({ leader }) => leader);
-  const state = faulty?.state ?? (!isLed ? "no_leader" : end === undefined ? "unknown" : "serving");
+  const state = faulty?.state ?? (!isLed ? "no_leader" : !mayDescribe ? "" : end === undefined ? "unknown" : "serving");
   return { ...topic, records, size, state, rates: rate(sample(`end ${topic.id}`, end)) };
 }
 
@@ -60,15 +45,30 @@ export function topics() {
   return async () => {
     const [cluster, described] = await Promise.all([call("Log/Metadata"), optional(call("Admin/ListTopics"))]);
     const internal = new Set(described?.topics.filter(isInternal).map(({ id }) => id));
-    const all = cluster.topics.filter(({ id, name }) => passes(name) && (param("internal") || !internal.has(id)));
-    const [lags, rows] = await Promise.all([findLags(cluster), Promise.all(paged(all, ROWS).rows.map(rowOf))]);
+    const matching = cluster.topics.filter(({ name }) => passes(name));
+    const all = matching.filter(({ id }) => param("internal") || !internal.has(id));
+    /** @param {MetadataTopic} topic */
+    const row = (topic) => rowOf(topic, described?.topics.some(({ id }) => id === topic.id) ?? true);
+    const [{ lags, missing }, rows] = await Promise.all([
+      findLags(cluster),
+      Promise.all(paged(all, ROWS).rows.map(row)),
+    ]);
+    const summary = [
+      plural(all.length, "topic"),
+      lacks("describe") && " that you may use",
+      all.length < matching.length && `, without ${count(matching.length - all.length)} internal`,
+    ];
+    const notes = [
+      ...(rows.some(({ state }) => !state) ? ["A topic's state, records and size need `describe` on it."] : []),
+      ...missing,
+    ];
     const list = () =>
       table(
         "Topics",
         rows,
         {
           Topic: ({ id, name }) => [link(name, "records", { topic: name }), " ", internal.has(id) && badge("internal")],
-          State: ({ name, state }) => link(badge(state), "topic", { topic: name }),
+          State: ({ name, state }) => (state ? link(badge(state), "topic", { topic: name }) : muted("needs describe")),
           "#Partitions": ({ partitions }) => count(partitions.length),
           "#Records": ({ records }) => count(records),
           "#Records/s": ({ rates }) => spark(rates),
@@ -88,12 +88,12 @@ export function topics() {
     return () => [
       heading(
         "Topics",
-        plural(all.length, "topic"),
+        summary,
         filterBox("Filter topics"),
         toggle("Internal", "internal"),
-        button("New topic", create, PRIMARY),
+        button("New topic", createTopic, PRIMARY),
       ),
-      card("", list(), paged(all, ROWS).pager),
+      card("", list(), paged(all, ROWS).pager, notes.map(footnote)),
     ];
   };
 }
