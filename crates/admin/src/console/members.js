@@ -4,7 +4,10 @@
 import { call, observe, optional } from "./api.js";
 import { nodeName } from "./gather.js";
 
-/** @typedef {Alert & {node?: string}} NodeAlert */
+/**
+ * An alert with the names of the nodes that raised it, and the kinds of the alerts that were merged into it.
+ * @typedef {Alert & {node?: string, also?: string[]}} NodeAlert
+ */
 
 /**
  * Sends a request to these nodes concurrently. `missing` has a notice for each node whose request fails.
@@ -28,6 +31,27 @@ async function askEach(cluster, nodes, what, ask) {
 }
 
 /**
+ * Merges the open alerts about a node that does not respond, because each of the other nodes raises several. Only
+ * `node_lost` keeps its advice, since the others advise commands at that node.
+ * @type {(alerts: NodeAlert[], silent: number[]) => NodeAlert[]}
+ */
+function mergedByLostNode(alerts, silent) {
+  const subjects = silent.map((id) => `node ${id}`);
+  const groups = Map.groupBy(alerts, (one) => (!one.ended_ms && subjects.includes(one.subject) ? one.subject : one));
+  return [...groups].map(([key, same]) => {
+    if (typeof key !== "string") return key;
+    const first = same.find(({ kind }) => kind === "node_lost") ?? { ...same[0], advice: "duramen cluster status" };
+    const kinds = new Set(same.map(({ kind }) => kind).filter((kind) => kind !== first.kind));
+    return {
+      ...first,
+      severity: same.some(({ severity }) => severity === "page") ? "page" : first.severity,
+      node: [...new Set(same.map(({ node }) => node))].sort().join(", "),
+      also: [...kinds].map((kind) => kind.replaceAll("_", " ")),
+    };
+  });
+}
+
+/**
  * Returns the alerts of all nodes, each with its node's name. Fails only if this node's own alerts cannot be read.
  * @param {MetadataResponse} [known] the cluster's metadata, if the caller already has it
  * @returns {Promise<{alerts: NodeAlert[], missing: string[]}>}
@@ -43,7 +67,8 @@ export async function allAlerts(known) {
   const alerts = [...responses.set(cluster.node, own)].flatMap(([id, response]) =>
     response.alerts.map((alert) => ({ ...alert, node: others.length ? nodeName(cluster, id) : undefined })),
   );
-  return { alerts, missing };
+  const silent = others.filter((id) => !responses.has(id));
+  return { alerts: mergedByLostNode(alerts, silent), missing };
 }
 
 /** Returns the disk usage and the counters of all nodes, by node id. @param {MetadataResponse} cluster */

@@ -16,18 +16,25 @@ import {
   facts,
   filterBox,
   firstOf,
+  footnote,
   heading,
   muted,
   paged,
   passes,
   prose,
   table,
+  withCode,
 } from "../widgets.js";
 
 const ROWS = 200;
 /** The values of duramen.v1.Action, and what each does. */
 const ACTIONS = {
-  Restart: { action: 1, effect: "The component restarts, along with everything that depends on it." },
+  Restart: {
+    action: 1,
+    effect:
+      "The component restarts, along with everything that depends on it. " +
+      "Restarting a part of a partition raises the warning `restarts` for a while, although nothing has crashed.",
+  },
   Release: { action: 3, effect: "The component returns to service. If it crashed, find the cause first." },
 };
 
@@ -37,7 +44,7 @@ function act(verb, path) {
   ask(
     `${verb} ${shortPath(path)}`,
     verb,
-    () => effect,
+    () => h("p", {}, withCode(effect)),
     async () => {
       const { next } = await call("Observe/Command", { action, path, reason: "requested in the console" });
       return `${shortPath(path)}: ${next}`;
@@ -119,17 +126,22 @@ export function actors() {
      * @param {Branch} branch
      */
     const covered = (branch) => (isOpen(branch) || param("filter") ? [branch] : [branch, ...branch.below]);
-    /** @param {"restarts" | "mailbox" | "per_second"} what */
+    /** @param {"mailbox" | "per_second"} what */
     const total = (what) => (/** @type {Branch} */ branch) => {
       const value = sum(covered(branch), (one) => one[what]);
       return value ? h("strong", {}, count(value)) : muted(0);
+    };
+    /** Components restart together, so a sum would count one restart several times. @param {Branch} branch */
+    const restarts = (branch) => {
+      const most = branch.below.reduce((most, one) => Math.max(most, one.restarts), branch.restarts);
+      return most ? h("strong", {}, count(most)) : muted(0);
     };
     /** @param {Branch} branch */
     const State = (branch) => {
       const wait = covered(branch)
         .map(({ path }) => waits.get(path))
         .find(Boolean);
-      return wait ? [badge(wait.reason), prose(wait.sentence)] : badge(branch.state);
+      return wait ? [badge(wait.reason), prose(withCode(wait.sentence))] : badge(branch.state);
     };
     return () => {
       const { rows, pager } = paged(
@@ -139,7 +151,7 @@ export function actors() {
       const columns = {
         Component: name,
         State,
-        "#Restarts": total("restarts"),
+        "#Restarts": restarts,
         "#Mailbox": total("mailbox"),
         "#Messages/s": total("per_second"),
       };
@@ -153,7 +165,13 @@ export function actors() {
           "div.split",
           {},
           details(place, found),
-          h("section.card.tree", {}, table("Actors", rows, columns, { key: ({ path }) => path }), pager),
+          h(
+            "section.card.tree",
+            {},
+            table("Actors", rows, columns, { key: ({ path }) => path }),
+            pager,
+            footnote("Restarts is the highest count of the component and of those below it."),
+          ),
         ),
       ];
     };

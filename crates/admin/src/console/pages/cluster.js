@@ -7,8 +7,9 @@
 import { call, optional } from "../api.js";
 import { bar } from "../charts.js";
 import { h } from "../dom.js";
+import { lostNodes } from "../explain.js";
 import { bytes, count, millis, plural } from "../format.js";
-import { isInternal, nodeName, nodesUp } from "../gather.js";
+import { isHidden, isInternal, nodeName, nodesUp } from "../gather.js";
 import { allUsage } from "../members.js";
 import { param } from "../route.js";
 import {
@@ -17,6 +18,7 @@ import {
   code,
   facts,
   filterBox,
+  footnote,
   heading,
   link,
   muted,
@@ -25,6 +27,7 @@ import {
   table,
   toggle,
   warnings,
+  withCode,
 } from "../widgets.js";
 
 const ROWS = 50;
@@ -67,14 +70,24 @@ function nodeCard(status, node, usage) {
   );
 }
 
-/** @type {(placed: PartitionPlacement, node: NodeStatus) => Child} */
-function role({ leader, replicas }, { id, presence }) {
+/** @typedef {PartitionPlacement & {name: string}} Row */
+
+/** @type {(status: ClusterStatus, row: Row, node: NodeStatus) => Child} */
+function role({ node_problems }, { name, partition, leader, replicas }, { id, presence }) {
   const replica = replicas.find(({ node }) => node === id);
   if (!replica) return false;
   if (["suspect", "dead", "left"].includes(presence)) return badge("away", "bad");
+  const problem = node_problems.find(
+    (one) => one.node === id && (one.all_replicas || one.replicas.includes(`${name}/${partition}`)),
+  );
+  if (problem) return [leader === id && [badge("leader", "accent"), " "], badge(problem.cause, "bad")];
   if (leader === id) return badge("leader", "accent");
   return replica.state === "member" ? muted("follower") : badge(replica.state);
 }
+
+/** @type {(topic: string, partition: number) => Child} */
+const partitionLink = (topic, partition) =>
+  isHidden(topic) ? muted(`${topic}/${partition}`) : link(`${topic}/${partition}`, "topic", { topic });
 
 /** @param {PartitionMove} move */
 function copied({ adding, copied_bytes, total_bytes }) {
@@ -88,7 +101,7 @@ function movesCard(moves) {
   const pinned = moves.filter(({ state }) => state === "pinned");
   const { rows, pager } = paged([...running, ...pinned], ROWS, "moves");
   const list = table("Moves", rows, {
-    Partition: ({ topic, partition }) => link(`${topic}/${partition}`, "topic", { topic }),
+    Partition: ({ topic, partition }) => partitionLink(topic, partition),
     State: ({ state, blocked }) => badge(state, blocked ? "warn" : ""),
     Nodes: ({ nodes }) => nodes.join(", "),
     Adding: ({ adding }) => adding.join(", ") || "–",
@@ -101,14 +114,16 @@ function movesCard(moves) {
 
 /** @type {Page} */
 export const cluster = () => async () => {
-  const [status, usage, listed] = await Promise.all([
-    call("Admin/ClusterStatus"),
+  const status = await call("Admin/ClusterStatus");
+  const [usage, listed] = await Promise.all([
     optional(call("Log/Metadata").then(allUsage)),
     optional(call("Placement/ListMoves")),
   ]);
   const moves = listed?.moves ?? [];
   const nodes = status.nodes.filter(({ state }) => state !== "removed");
+  const hasHidden = status.topics.some(({ name }) => isHidden(name));
   return () => {
+    const lost = lostNodes(status);
     const topics = status.topics.filter((topic) => passes(topic.name) && (param("internal") || !isInternal(topic)));
     const { rows, pager } = paged(
       topics.flatMap(({ name, partitions }) => partitions.map((placed) => ({ name, ...placed }))),
@@ -116,11 +131,11 @@ export const cluster = () => async () => {
     );
     const roles = nodes.map((node) => [
       `On ${nodeName(status, node.id)}`,
-      (/** @type {PartitionPlacement} */ placed) => role(placed, node),
+      (/** @type {Row} */ row) => role(status, row, node),
     ]);
-    /** @param {typeof rows[0]} row */
+    /** @param {Row} row */
     const Partition = ({ name, partition, leader }) => [
-      link(`${name}/${partition}`, "topic", { topic: name }),
+      partitionLink(name, partition),
       " ",
       !leader && badge("no_leader"),
     ];
@@ -131,7 +146,8 @@ export const cluster = () => async () => {
         badge(status.healthy ? "healthy" : "needs attention"),
       ),
       warnings(status.troubles),
-      status.notes.map((note) => h("p.notice", {}, note)),
+      lost.length > 0 && card("Lost nodes", lost),
+      status.notes.map((note) => h("p.notice", {}, withCode(note))),
       h(
         "div.charts",
         {},
@@ -139,7 +155,12 @@ export const cluster = () => async () => {
       ),
       moves.length > 0 && movesCard(moves),
       h("div.row", {}, filterBox("Filter topics"), toggle("Internal", "internal")),
-      card("", table("Replicas", rows, { Partition, ...Object.fromEntries(roles) }), pager),
+      card(
+        "",
+        table("Replicas", rows, { Partition, ...Object.fromEntries(roles) }),
+        pager,
+        hasHidden && footnote("The names of topics that you may not describe are hidden."),
+      ),
     ];
   };
 };

@@ -6,20 +6,22 @@
 import { call, optional, send } from "../api.js";
 import { chart, rate, sample } from "../charts.js";
 import { h } from "../dom.js";
-import { alertOf, explanation, pagesFirst, troubles } from "../explain.js";
+import { alertOf, distinct, explanation, lostNodes, pagesFirst, troubles } from "../explain.js";
 import { bytes, count, millis, percent, perSecond } from "../format.js";
-import { isInternal, nodesUp } from "../gather.js";
+import { isHidden, isInternal, nodesUp } from "../gather.js";
 import { allAlerts, allUsage, appendedInCluster } from "../members.js";
 import { badge, card, empty, facts, firstOf, heading, link, warnings } from "../widgets.js";
 
 /** The metrics cost the node more than all other requests of this page together, so not every poll fetches them. */
 const METRICS_KEPT_MS = 5000;
+const EXITS = "duramen_actor_exits_total";
 
-/** Fetches this node's metrics, and sums each one over all its labels. */
+/** Fetches this node's metrics, and sums each one over all its labels. Normal exits of actors are left out. */
 async function metrics() {
   /** @type {Record<string, number>} */
   const sums = {};
-  for (const [, name, value] of (await (await send("metrics")).text()).matchAll(/^(\w+).* (\S+)$/gm)) {
+  for (const [line, name, value] of (await (await send("metrics")).text()).matchAll(/^(\w+).* (\S+)$/gm)) {
+    if (name === EXITS && line.includes('reason="normal"')) continue;
     sums[name] = (sums[name] ?? 0) + Number(value);
   }
   return sums;
@@ -98,9 +100,16 @@ async function load(nodeMetrics) {
   ]);
   const now = local?.sums;
   const open = pagesFirst(raised?.alerts.filter((alert) => !alert.ended_ms) ?? []);
-  const hasFindings = troubles(found).length + open.length > 0;
+  // The alert says the same, but only after a minute.
+  const hasLostAlert = open.some(({ kind }) => kind === "node_lost");
+  const findings = () => [
+    ...(status && !hasLostAlert ? lostNodes(status) : []),
+    ...open.map(alertOf),
+    ...distinct(troubles(found)).map(explanation),
+  ];
+  const hasFindings = findings().length > 0;
   const me = status?.nodes.find(({ id }) => id === status.node);
-  const topics = status?.topics.filter((topic) => !isInternal(topic)) ?? cluster.topics;
+  const topics = status?.topics.filter((topic) => !isInternal(topic) && !isHidden(topic.name)) ?? cluster.topics;
   const drawCharts = local && charts(local.charts, appendedInCluster(usage.responses));
   // A node that is down reports neither alerts nor usage. Show only one notice for it.
   const missing = raised?.missing.length ? raised.missing : now ? usage.missing : [];
@@ -113,17 +122,17 @@ async function load(nodeMetrics) {
     ),
     warnings(status?.troubles ?? []),
     missing.length > 0 && warnings(missing),
-    hasFindings && card("Needs attention", firstOf([...open.map(alertOf), ...troubles(found).map(explanation)])),
+    hasFindings && card("Needs attention", firstOf(findings())),
     h(
       "div.card.figures",
       {},
       facts({
-        Nodes: link(status ? nodesUp(status) : count(cluster.nodes.length), "cluster"),
+        Nodes: status ? link(nodesUp(status), "cluster") : count(cluster.nodes.length),
         Topics: link(count(topics.length), "topics"),
         Partitions: count(topics.flatMap(({ partitions }) => [...partitions]).length),
         "Stored here": bytes(now?.duramen_log_size_bytes),
         "Last backup": lastBackup(status),
-        "Actor restarts": now ? link(count(now.duramen_actor_restarts_total), "actors") : "–",
+        "Crashes here": now ? link(count(now[EXITS] ?? 0), "crashes") : "–",
         Uptime: millis(now && Math.max(0, Date.now() - now.process_start_time_seconds * 1000)),
       }),
     ),

@@ -1,6 +1,6 @@
 // Captures one request with `Observe/Tap`, and draws its actor messages as a sequence diagram.
 
-/** @import {Envelope} from "duramen" */
+/** @import {Envelope, MetadataResponse} from "duramen" */
 /** @import {Child} from "../dom.js" */
 /** @import {Page} from "../route.js" */
 
@@ -9,10 +9,11 @@ import { bar } from "../charts.js";
 import { h } from "../dom.js";
 import { bytes, nanos, shortPath } from "../format.js";
 import { redraw } from "../route.js";
-import { card, empty, field, form, heading, link, problem, scrolling, table } from "../widgets.js";
+import { button, card, empty, field, footnote, form, heading, link, problem, scrolling, table } from "../widgets.js";
 
 /** The maximum number of messages to buffer while waiting for a complete request. */
 const KEPT_MAX = 4096;
+const LED_LISTED_MAX = 10;
 /** Sizes in the diagram (unit: pixels). */
 const [LANE, STEP, TOP] = [250, 58, 88];
 
@@ -119,23 +120,43 @@ function result(chain) {
   ];
 }
 
+/** Says which requests this node can capture. @param {MetadataResponse} cluster */
+function waiting({ node, topics }) {
+  const ownFirst = topics.toSorted((a, b) => Number(a.name.startsWith("_")) - Number(b.name.startsWith("_")));
+  const led = ownFirst.flatMap(({ name, partitions }) =>
+    partitions.filter(({ leader }) => leader === node).map(({ partition }) => `${name}/${partition}`),
+  );
+  const listed =
+    led.slice(0, LED_LISTED_MAX).join(", ") +
+    (led.length > LED_LISTED_MAX ? ` and ${led.length - LED_LISTED_MAX} more` : "");
+  const hint =
+    `Only a partition's leader sees its appends. Of your partitions, this node leads ${listed || "none"}. ` +
+    "For another one, open the console of its leader, which the topic's page names.";
+  return card("", empty("Waiting for a request…"), footnote(hint));
+}
+
 /** @type {Page} */
 export function requests(left) {
   let tap = new AbortController();
-  /** @type {() => Child} */
-  let outcome = () =>
+  const idle = () =>
     card("", empty("Capture the next append to a partition that this node leads, and see where its time goes."));
-  /** @param {() => Child} view */
+  /** @type {(cluster: MetadataResponse) => Child} */
+  let outcome = idle;
+  /** @param {typeof outcome} view */
   const show = (view) => {
     outcome = view;
     redraw();
+  };
+  const cancel = () => {
+    tap.abort();
+    show(idle);
   };
   /** @param {Record<string, string>} given */
   const start = async ({ pattern, slower }) => {
     tap.abort();
     tap = new AbortController();
     const signal = AbortSignal.any([left, tap.signal]);
-    const opened = () => show(() => card("", empty("Waiting for a request…", "echo hello | duramen produce log")));
+    const opened = () => show(waiting);
     try {
       const chain = await catchOne(pattern, Number(slower) * 1e6, signal, opened);
       show(() => (chain ? result(chain) : problem("the tap has ended")));
@@ -145,7 +166,8 @@ export function requests(left) {
   };
   return async () => {
     // This call is denied whenever the tap would be, so the page prompts for credentials up front.
-    await call("Observe/Explain");
+    await call("Observe/GetLogLevels");
+    const cluster = await call("Log/Metadata");
     return () => [
       heading("Requests", "The messages of one request, from its arrival to its response"),
       form(
@@ -154,8 +176,9 @@ export function requests(left) {
         field("Actors", "pattern", { value: "partitions/**", required: true }),
         field("Slower than (ms)", "slower", { type: "number", min: 0, step: "any", value: 0 }),
         h("button.primary", {}, "Capture a request"),
+        outcome === waiting && button("Cancel", cancel),
       ),
-      h("div.stack", { "aria-live": "polite" }, outcome()),
+      h("div.stack", { "aria-live": "polite" }, outcome(cluster)),
     ];
   };
 }
