@@ -11,7 +11,7 @@ import { count, millis, perSecond, sum } from "../format.js";
 import { allGroups, nodeName } from "../gather.js";
 import { resetPositions } from "../reset.js";
 import { param } from "../route.js";
-import { badge, button, card, firstOf, heading, link, muted, paged, table } from "../widgets.js";
+import { badge, button, card, firstOf, footnote, heading, link, muted, paged, table } from "../widgets.js";
 
 const ROWS = 100;
 
@@ -67,7 +67,11 @@ function deliveries(group) {
       Member: ({ member }) => member || "–",
       "#Locked for": ({ locked_ms }) => millis(locked_ms),
     });
-  return [card("Partitions", partitions, pager), ranges.length > 0 && card("Unsettled and dropped records", records())];
+  const rest = ranges.length > ROWS && footnote(`Only the first ${ROWS} of ${count(ranges.length)} ranges are listed.`);
+  return [
+    card("Partitions", partitions, pager),
+    ranges.length > 0 && card("Unsettled and dropped records", records(), rest),
+  ];
 }
 
 /** @type {Page} */
@@ -80,7 +84,7 @@ export function group() {
     const describe = () => call("Groups/DescribeGroup", { group: name }, { node });
     const group = await describe().catch(async () => {
       node = (await allGroups(cluster)).groups.find(({ group }) => group === name)?.node;
-      if (!node) throw new Error(`no reachable node has a group "${name}"`);
+      if (!node) throw new Error(`no reachable node has a group "${name}" that you may describe`);
       return describe();
     });
     const lags = sample(`lag ${name}`, group.unread);

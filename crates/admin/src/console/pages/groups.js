@@ -7,7 +7,8 @@ import { sample, spark } from "../charts.js";
 import { verdict } from "../explain.js";
 import { count, millis } from "../format.js";
 import { allGroups, nodeName } from "../gather.js";
-import { badge, card, empty, filterBox, heading, link, paged, passes, table, warnings } from "../widgets.js";
+import { lacks } from "../permissions.js";
+import { badge, card, empty, filterBox, footnote, heading, link, paged, passes, table, warnings } from "../widgets.js";
 
 const ROWS = 50;
 
@@ -44,6 +45,11 @@ export const groups = () => async () => {
       filterBox("Filter groups"),
     ),
     warnings(missing),
-    card("", list(), paged(all, ROWS).pager),
+    card(
+      "",
+      list(),
+      paged(all, ROWS).pager,
+      lacks("admin") && footnote("Only the groups that you may describe are listed."),
+    ),
   ];
 };

@@ -1,17 +1,35 @@
 // The next messages of one queue. Dead letters show why they failed, and can be redriven or deleted.
 
-/** @import {DeliveredMessage} from "duramen" */
+/** @import {DeliveredMessage, QueueStatus} from "duramen" */
 /** @import {Child} from "../dom.js" */
 /** @typedef {{namespace: string, queue: string}} Place */
 
 import { call } from "../api.js";
 import { h } from "../dom.js";
-import { plural, time } from "../format.js";
+import { count, millis, plural, time } from "../format.js";
 import { inspect, preview } from "../payload.js";
-import { ask, askToDelete, button, code, DANGER, empty, facts, heading, muted, PRIMARY, table } from "../widgets.js";
+import { param } from "../route.js";
+import {
+  ask,
+  askToDelete,
+  button,
+  card,
+  code,
+  DANGER,
+  empty,
+  facts,
+  footnote,
+  heading,
+  muted,
+  PRIMARY,
+  paged,
+  table,
+  warnings,
+} from "../widgets.js";
 
-const PEEKED = 20;
-const DEAD_PEEKED = 100;
+const ROWS = 100;
+/** The node returns a queue only from its beginning, and at most this many messages. */
+const PEEKED_MAX = 10_000;
 const DEAD = ".dead";
 
 /** @param {DeliveredMessage} message */
@@ -29,10 +47,12 @@ function failure(letter) {
   ];
 }
 
+/** @param {Place} place */
+const originOf = ({ namespace, queue }) => `${namespace}/${queue.slice(0, -DEAD.length)}`;
+
 /** @type {(place: Place, letter: DeliveredMessage) => void} */
 function sendBack(place, letter) {
-  const origin = `${place.namespace}/${place.queue.slice(0, -DEAD.length)}`;
-  const fields = () => [failure(letter), h("p", {}, `The message goes back to ${origin}.`)];
+  const fields = () => [failure(letter), h("p", {}, `The message goes back to ${originOf(place)}.`)];
   ask(`Redrive ${letter.id}`, "Redrive", fields, async () => {
     await call("Queue/RedriveMessage", { ...place, id: letter.id });
     return `Moved ${letter.id} back`;
@@ -49,12 +69,12 @@ function remove(place, letter) {
   });
 }
 
-/** @param {Place} place */
-const redrive = (place) =>
+/** @param {Place} place @param {number} total */
+const redrive = (place, total) =>
   ask(
     `Redrive all of ${place.queue}`,
     "Redrive",
-    () => "Its messages go back to the queue that they came from.",
+    () => `This moves ${plural(total, "message")} back to ${originOf(place)}, and any that arrive meanwhile.`,
     async () => `Moved ${plural((await call("Queue/RedriveQueue", place)).messages, "message")} back`,
   );
 
@@ -87,26 +107,58 @@ const COLUMNS = {
   Payload: ({ message }) => preview(message?.payload),
 };
 
+/** Explains an empty list. @param {QueueStatus} [status] */
+function noneReady(status) {
+  if (!status) return "No message is ready, delayed or leased. A queue exists only while it has messages.";
+  const next = status.next_in_ms === undefined ? "" : ` The next one is due in ${millis(status.next_in_ms)}.`;
+  return `No message is ready.${next}`;
+}
+
 /** @type {(namespace: string, queue: string) => Promise<() => Child>} */
 export async function peek(namespace, queue) {
   const [place, isDead] = [{ namespace, queue }, queue.endsWith(DEAD)];
-  const { messages } = await call("Queue/PeekQueue", { ...place, limit: isDead ? DEAD_PEEKED : PEEKED });
-  const list = () =>
-    table(
+  const page = Math.max(0, Math.floor(Number(param("page")) || 0));
+  const limit = Math.min((page + 1) * ROWS, PEEKED_MAX);
+  const { queues, shards } = await call("Queue/DescribeQueues", { namespace });
+  const { messages } = await call("Queue/PeekQueue", { ...place, limit });
+  const status = queues.find((one) => one.queue === queue);
+  const { ready = 0, delayed = 0, leased = 0 } = status ?? {};
+  const away = shards.filter(({ error }) => error).map(({ shard, error }) => `Shard ${shard} is missing: ${error}`);
+  const hasMore = messages.length === limit && limit < PEEKED_MAX;
+  const reachable = hasMore ? Math.max(ready, limit) : messages.length;
+  const notes = [
+    reachable < ready &&
+      `The node lists only the first ${count(reachable)} of ${count(ready)} ready messages. ` +
+        "The others appear as these leave the queue.",
+    delayed > 0 && `To list the delayed messages, run \`duramen queue peek ${namespace}/${queue} --delayed\`.`,
+    leased > 0 && `To list the leased messages, run \`duramen queue peek ${namespace}/${queue} --leased\`.`,
+  ];
+  return () => {
+    const { rows, pager } = paged(messages, ROWS, "page", reachable);
+    const list = table(
       "Messages",
-      messages,
+      rows,
       {
         Message: (one) => button(one.id, () => show(one), { class: "link cover" }),
         ...(isDead ? deadColumns(place) : COLUMNS),
       },
-      { key: ({ id }) => id, none: empty("No message is ready.") },
+      { key: ({ id }) => id, none: empty(messages.length ? "Loading…" : noneReady(status)) },
     );
-  return () => [
-    heading(
-      `${namespace}/${queue}`,
-      "The next messages. Viewing them does not lease them.",
-      isDead && button("Redrive all", () => redrive(place), PRIMARY),
-    ),
-    h(`section.card.${isDead ? "dead-letters" : ""}`, {}, list()),
-  ];
+    return [
+      heading(
+        `${namespace}/${queue}`,
+        "The ready messages, in the order of delivery. Viewing them does not lease them.",
+        isDead && ready > 0 && button("Redrive all", () => redrive(place, ready), PRIMARY),
+      ),
+      warnings(away),
+      card("", facts({ Ready: count(ready), Delayed: count(delayed), Leased: count(leased) })),
+      h(
+        `section.card.${isDead ? "dead-letters" : ""}`,
+        {},
+        list,
+        pager,
+        notes.map((note) => note && footnote(note)),
+      ),
+    ];
+  };
 }

@@ -6,6 +6,7 @@
 import { call } from "../api.js";
 import { h } from "../dom.js";
 import { count, millis } from "../format.js";
+import { lacks } from "../permissions.js";
 import { param } from "../route.js";
 import {
   ask,
@@ -16,6 +17,7 @@ import {
   empty,
   facts,
   filterBox,
+  footnote,
   heading,
   paged,
   passes,
@@ -95,7 +97,12 @@ export const transactions = () => async () => {
         toggle("Show finished", "all"),
       ),
       warnings(listed.more ? [`Only the first ${count(oldestFirst.length)} ids are listed.`] : []),
-      card("", list, pager),
+      card(
+        "",
+        list,
+        pager,
+        lacks("describe") && footnote("Only the transactional ids that you may describe are listed."),
+      ),
     ];
   };
 };
