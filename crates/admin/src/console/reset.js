@@ -8,7 +8,7 @@ import { call } from "./api.js";
 import { h } from "./dom.js";
 import { count, plural, sum } from "./format.js";
 import { LINEARIZABLE, Reader } from "./scan.js";
-import { ask, choice, field, muted, table } from "./widgets.js";
+import { ask, checkName, choice, field, muted, nameField, table } from "./widgets.js";
 
 /** The maximum number of partitions whose new offset is looked up concurrently. */
 const LOOKUPS_MAX = 6;
@@ -67,7 +67,7 @@ function preview(moves) {
 /** @param {GroupDescription} description */
 export function resetPositions({ group, coordinator: node, members, partitions }) {
   const topics = [...new Set(partitions.map(({ topic }) => topic))].map((topic) => [topic]);
-  let to = "start";
+  let to = "";
   /** The previewed changes for the form's current values. @type {Move[] | undefined} */
   let moves;
   let edits = 0;
@@ -96,17 +96,19 @@ export function resetPositions({ group, coordinator: node, members, partitions }
       h(
         "div.fields",
         { oninput },
-        choice("Move to", "to", Object.entries(TARGETS)),
+        choice("Move to", "to", [["", "Choose…"], ...Object.entries(TARGETS)], { required }),
         to === "time" && field("Time", "at", { type: "datetime-local", step: 1, required }),
         to === "offset" && field("Offset", "at", { type: "number", min: 0, required }),
         to === "by" && field("Records", "at", { type: "number", placeholder: "-100 goes back", required }),
       ),
-      moves && preview(moves),
+      to === "time" && muted(`The time is in the zone ${Intl.DateTimeFormat().resolvedOptions().timeZone}.`),
+      moves && [preview(moves), nameField(group)],
     ];
   };
   const verb = () => (moves ? "Reset" : "Preview");
   ask(`Reset ${group}`, verb, fields, async (given, asking) => {
     if (moves) {
+      checkName(given, group, "nothing was reset");
       await call("Groups/CommitPositions", { group, positions: moves }, { node });
       return `Set ${plural(moves.length, "offset")} of ${group}`;
     }

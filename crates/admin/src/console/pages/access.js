@@ -2,7 +2,7 @@
 
 /** @import {Page} from "../route.js" */
 
-import { authorization, authorize, call } from "../api.js";
+import { authorization, authorize, CODE, call, hasCode, hasReason } from "../api.js";
 import { h } from "../dom.js";
 import { plural } from "../format.js";
 import {
@@ -83,21 +83,29 @@ function remove(line) {
   ask("Remove from the policy", "Remove", () => h("pre", {}, code(line)), act, "danger");
 }
 
+/** While access control is off, the node takes wrong credentials for none, so its error cannot name them. */
+const CHECK_PASSWORD = "Check the name and the password: if they are wrong, you count as not authenticated.";
+
 function turnOn() {
+  // The node rejects a change that would lock out the caller, so the caller must be authenticated.
+  let needsSignIn = !authorization();
+  let isUnconfirmed = false;
   const fields = () => [
     h("p", {}, "Every request that no ACL permits will be denied, including those of running clients."),
-    // The node rejects a change that would lock out the caller, so the caller must be authenticated.
-    !authorization() && h("p", {}, "Sign in as an admin, unless your certificate is an admin's."),
-    ...(authorization() ? [] : credentialFields()),
+    needsSignIn && [h("p", {}, "Sign in as an admin, unless your certificate is an admin's."), credentialFields()],
+    isUnconfirmed &&
+      h("div.row.checks", {}, field("Do not wait for all nodes (--force)", "force", { type: "checkbox" })),
   ];
   ask("Turn access control on", "Turn on", fields, async (typed) => {
-    const isNew = !authorization();
-    if (isNew) authorize(typed);
-    await call("Admin/ChangeAccess", { switch: true }).catch((error) => {
-      if (isNew) authorize({});
-      throw error;
+    if (needsSignIn) authorize(typed);
+    await call("Admin/ChangeAccess", { switch: true, force: !!typed.force }).catch((error) => {
+      // An unconfirmed change stays, so the page needs the credentials from now on.
+      if (hasReason(error, "UNCONFIRMED")) [isUnconfirmed, needsSignIn] = [true, false];
+      if (needsSignIn) authorize({});
+      const mayBePassword = typed.user && !typed.token && hasCode(error, CODE.failedPrecondition);
+      throw mayBePassword ? new Error(`${CHECK_PASSWORD} The node says: ${error.message}`) : error;
     });
-    return "The policy is enforced";
+    return typed.force ? "The policy is enforced, but not all nodes have confirmed that" : "The policy is enforced";
   });
 }
 

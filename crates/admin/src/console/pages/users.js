@@ -34,13 +34,14 @@ function typed(rate) {
   return rate ? `${rate / size}${unit}` : "";
 }
 
-/** Parses a rate. Empty text gives 0, which removes the rate. @param {string} text */
+/** Parses a rate. Empty text and `none` give 0, which removes the rate. @param {string} text */
 function parseRate(text) {
-  if (!text.trim()) return 0;
-  const [, number, unit] = text.trim().match(/^(\d+(?:\.\d+)?) ?(\w+)$/) ?? [];
-  const rate = Math.floor(Number(number) * UNITS[unit]);
+  if (text === "" || text === "none") return 0;
+  const [, number, unit = ""] = text.match(/^(\d+(?:\.\d+)?) *(\w+)$/) ?? [];
+  const [, size] = Object.entries(UNITS).find(([name]) => name.toLowerCase() === unit.toLowerCase()) ?? [];
+  const rate = Math.floor(Number(number) * Number(size));
   if (rate >= 1 && Number.isSafeInteger(rate)) return rate;
-  throw new Error(`"${text}" is not a rate: write a size such as 512KiB or 1MiB, or leave it empty`);
+  throw new Error(`"${text}" is not a rate: write a size such as 512KiB or 1MiB, or none`);
 }
 
 /** @param {Partial<UserQuota>} quota */
@@ -49,10 +50,11 @@ const titleOf = ({ user, is_default }) => (is_default ? "the default quota" : `t
 /**
  * Opens the quota dialog, which sends only the changed rates. For a new quota it also prompts for the user.
  * @param {Partial<UserQuota>} [quota]
+ * @param {boolean} isKnown Whether the user may see the current rates.
  */
-function setQuota(quota) {
+function setQuota(quota, isKnown = true) {
   const before = { write: typed(quota?.write_bytes_per_second), read: typed(quota?.read_bytes_per_second) };
-  const placeholder = quota?.is_default ? "no limit" : "the default";
+  const placeholder = !isKnown ? "unchanged" : quota?.is_default ? "no limit" : "the default";
   const fields = () => [
     h(
       "div.fields",
@@ -61,12 +63,14 @@ function setQuota(quota) {
       field("Write per second", "write", { value: before.write, placeholder: quota && placeholder }),
       field("Read per second", "read", { value: before.read, placeholder: quota && placeholder }),
     ),
-    muted("Record bytes per node, such as 1MiB. The quota takes effect immediately."),
+    muted("Record bytes per node, such as 1MiB, or none to remove a rate. The quota takes effect immediately."),
   ];
   ask(quota ? `Set ${titleOf(quota)}` : "New quota", "Save", fields, async (given) => {
     const whose = { user: quota?.user ?? given.user?.trim(), is_default: quota?.is_default };
+    if (!quota && whose.user === "default")
+      throw new Error("to change the default quota, press Set quota in the first row of the list");
     /** @param {"write" | "read"} flow */
-    const changed = (flow) => (given[flow] === before[flow] ? undefined : parseRate(given[flow]));
+    const changed = (flow) => (given[flow].trim() === before[flow] ? undefined : parseRate(given[flow].trim()));
     const [write, read] = [changed("write"), changed("read")];
     if (write === undefined && read === undefined) throw new Error("nothing was changed: change at least one rate");
     await call("Admin/SetQuota", { ...whose, write_bytes_per_second: write, read_bytes_per_second: read });
@@ -85,24 +89,30 @@ function deleteQuota(quota) {
   ask(`Delete ${titleOf(quota)}`, "Delete", () => effect, act, "danger");
 }
 
-/** @param {Partial<UserQuota>} quota */
-const actions = (quota) =>
+/** @param {Partial<UserQuota>} quota @param {boolean} isKnown */
+const actions = (quota, isKnown) =>
   h(
     "div.row",
     {},
-    button("Set quota", () => setQuota(quota)),
+    button("Set quota", () => setQuota(quota, isKnown)),
     !!(quota.write_bytes_per_second ?? quota.read_bytes_per_second) &&
       button("Delete quota", () => deleteQuota(quota), DANGER),
   );
 
 /** @type {Page} */
 export const users = () => async () => {
-  const [{ quotas }, listed] = await Promise.all([
-    call("Admin/ListQuotas"),
-    call("Admin/ListUsers").catch((error) => {
-      if (!hasCode(error, CODE.denied)) throw error;
-    }),
-  ]);
+  /** @type {unknown[]} */
+  const denials = [];
+  /** @param {unknown} error */
+  const unlessDenied = (error) => {
+    if (!hasCode(error, CODE.denied)) throw error;
+    denials.push(error);
+    return undefined;
+  };
+  const limited = await call("Admin/ListQuotas").catch(unlessDenied);
+  const listed = await call("Admin/ListUsers").catch(unlessDenied);
+  if (!limited && !listed) throw denials[0];
+  const quotas = limited?.quotas ?? [];
   const mechanisms = new Map(listed?.users.map(({ name, mechanisms }) => [name, mechanisms.join(", ")]));
   const byName = new Map(quotas.map((quota) => [quota.user, quota]));
   /** @type {Partial<UserQuota>[]} */
@@ -123,11 +133,10 @@ export const users = () => async () => {
       "Users",
       rows,
       {
-        User: ({ user }) => (user ? prose(user) : badge("default", "accent")),
+        User: ({ user }) => (user ? prose(user) : badge("default for all users", "accent")),
         ...(listed && { Password: ({ user = "" }) => prose(muted(mechanisms.get(user) ?? "–")) }),
-        "#Write": rate("write_bytes_per_second"),
-        "#Read": rate("read_bytes_per_second"),
-        Actions: actions,
+        ...(limited && { "#Write": rate("write_bytes_per_second"), "#Read": rate("read_bytes_per_second") }),
+        Actions: (quota) => actions(quota, !!limited),
       },
       { key: ({ user }) => `user ${user}` },
     );
@@ -139,6 +148,7 @@ export const users = () => async () => {
         button("New quota", () => setQuota(), PRIMARY),
       ),
       !listed && h("p.notice", {}, "Users without a quota are listed only with the admin permission."),
+      !limited && h("p.notice", {}, "Quotas, and users without a password, are listed only with describe on *."),
       card("", list, pager),
       listed?.users.length === 0 && card("", empty("No user has a password yet.", "duramen user add NAME")),
     ];
