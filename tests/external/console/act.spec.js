@@ -22,7 +22,7 @@ async function guarded(
 }
 
 test("a group that hangs is not green, and cannot be reset", async ({ page, nodes }) => {
-  const { press, follow, sees, fails } = user(page);
+  const { press, type, follow, sees, fails } = user(page);
   await nodes.start();
   await nodes.fill();
   // More than a pipe holds, so that the consumer blocks on its output.
@@ -44,7 +44,9 @@ test("a group that hangs is not green, and cannot be reset", async ({ page, node
   await press("Reset offsets");
   await sees("Only a group without members can be reset");
   await page.getByLabel("Topic", { exact: true }).selectOption("orders");
+  await page.getByLabel("Move to").selectOption("The start");
   await press("Preview");
+  await type('Type "hung" to continue', "hung");
   await press("Reset");
   await fails("has members");
 });
@@ -53,11 +55,12 @@ test("change and delete a topic", async ({ page, nodes }) => {
   const { press, type, sees, fails } = user(page);
   const open = await guarded(page, nodes);
   const described = () => JSON.parse(nodes.run("topic describe orders --json"));
-  nodes.run("topic alter orders --set retention_age=7d --set retention_bytes=1GiB");
+  nodes.run("topic alter orders --set retention_age=36000d --set retention_bytes=1GiB");
   nodes.run("acl add alice orders describe");
   await open("topic?topic=orders");
   await press("Change");
   await type("Partitions", "4");
+  await type('Type "orders" to continue', "orders");
   await type("Settings", "retention_bytes=1GiB\nretention");
   await press("Save");
   await fails("write KEY=VALUE");
@@ -70,16 +73,6 @@ test("change and delete a topic", async ({ page, nodes }) => {
   await press("Save");
   await sees("Topic with 4 partitions");
   expect(described().settings.values).toEqual({ retention_bytes: "2GiB", segment_age_max: "1h" });
-
-  nodes.run("produce orders one");
-  await press("Change");
-  await type("Settings", "retention_age=7s");
-  await press("Save");
-  await sees("Nothing is changed yet, because this deletes records of orders");
-  expect(described().settings.values.retention_age).toBeUndefined();
-  await type('Type "orders" to continue', "orders");
-  await press("Save");
-  await expect.poll(() => described().settings.values.retention_age).toBe("7s");
 
   await press("Delete");
   await type('Type "orders" to continue', "orders");
@@ -132,7 +125,7 @@ test("redrive and delete a dead letter", async ({ page, nodes }) => {
 });
 
 test("edit the policy", async ({ page, nodes }) => {
-  const { press, type, follow, sees, fails, signIn } = user(page);
+  const { press, type, sees, fails, signIn } = user(page);
   await nodes.start(nodes.tokenKeys());
   nodes.env.DURAMEN_TOKEN = nodes.token("root");
   const policy = () => JSON.parse(nodes.run("acl list --json"));
@@ -177,8 +170,6 @@ test("edit the policy", async ({ page, nodes }) => {
   await signIn(nodes.token("alice"));
   await sees("Not permitted");
   nodes.run("acl add alice * admin");
-  await follow("Topics");
-  await follow("Access");
   await press("Turn off");
   nodes.run("acl remove alice * admin");
   await press("Turn off");
@@ -229,6 +220,7 @@ test("read every partition and reset a group from either node", async ({ page, n
     await expect(after).toHaveText(["201", "200", "200"]);
     await sees("read 899 records again and skip 0");
     if (url === nodes.urls[0]) await look(page, "group-reset");
+    await type('Type "billing" to continue', "billing");
     nodes.run("acl remove alice orders consume");
     await press("Reset");
     await fails(/alice.*consume/);

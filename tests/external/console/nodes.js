@@ -153,7 +153,7 @@ export class Nodes {
  * @type {import("@playwright/test").Fixtures<{nodes: Nodes}, object, import("@playwright/test").PlaywrightTestArgs>}
  */
 const fixtures = {
-  nodes: async ({ page }, use) => {
+  page: async ({ page }, use) => {
     /** @type {string[]} */
     const errors = [];
     page.on("pageerror", (error) => errors.push(`${error.stack}`));
@@ -163,11 +163,14 @@ const fixtures = {
         route.fulfill({ path: join(SOURCES, new URL(route.request().url()).pathname) }),
       );
     }
+    await use(page);
+    expect(errors).toEqual([]);
+  },
+  nodes: async ({ page }, use) => {
     const nodes = new Nodes();
     await use(nodes);
     await page.close();
     await nodes.stop();
-    expect(errors).toEqual([]);
   },
 };
 export const test = base.extend(fixtures);
