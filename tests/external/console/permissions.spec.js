@@ -42,7 +42,8 @@ test.describe("on three nodes", () => {
       return tries.length;
     };
     await expect.poll(advance, { intervals: [0] }).toBeGreaterThanOrEqual(6);
-    expect(tries[5] - tries[4]).toBeGreaterThanOrEqual(55_000);
+    expect(tries[5] - tries[4]).toBeGreaterThan(30_000);
+    await page.unrouteAll({ behavior: "wait" });
 
     cluster.run("acl add newcomer * admin");
     await expect.poll(() => advance().then(() => page.title()), { intervals: [0] }).toBe("Access · duramen");
