@@ -75,7 +75,7 @@ test("a token permits in the console what it permits elsewhere", async ({ page, 
   await expect(page.getByRole("alert")).toContainText(/alice.*produce/);
   await press("Close");
   for (const name of ["Actors", "Settings", "Crashes", "Alerts", "Services", "Cluster", "Access"]) {
-    await follow(name);
+    await page.goto(`${nodes.urls[0]}#/${name.toLowerCase()}`);
     await expect(page.locator("[aria-current]").first()).toHaveText(name);
     await sees("Not permitted");
   }

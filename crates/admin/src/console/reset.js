@@ -6,7 +6,7 @@
 /** @typedef {{topic: string, partition: number, before?: number, offset: number, end: number}} Move */
 import { call } from "./api.js";
 import { h } from "./dom.js";
-import { count, plural, sum } from "./format.js";
+import { count, plural, sum, ZONE } from "./format.js";
 import { LINEARIZABLE, Reader } from "./scan.js";
 import { ask, checkName, choice, field, muted, nameField, table } from "./widgets.js";
 
@@ -101,7 +101,7 @@ export function resetPositions({ group, coordinator: node, members, partitions }
         to === "offset" && field("Offset", "at", { type: "number", min: 0, required }),
         to === "by" && field("Records", "at", { type: "number", placeholder: "-100 goes back", required }),
       ),
-      to === "time" && muted(`The time is in the zone ${Intl.DateTimeFormat().resolvedOptions().timeZone}.`),
+      to === "time" && muted(`The time is in the zone ${ZONE}.`),
       moves && [preview(moves), nameField(group)],
     ];
   };
