@@ -161,7 +161,9 @@ fn a_tiered_topic_keeps_its_old_records_and_continues_after_the_newest_object() 
     let scratch = tempfile::tempdir().unwrap();
     let (code, text) = recover(stopped.data_dir(), scratch.path(), "--yes");
     assert!(code == 64 && text.contains("--store"), "{text}");
-    for (flags, kept, next) in [("", 4, 4), ("--without old/0 --offset-gap 1000", 3, 1003)] {
+    for (flags, kept, next) in
+        [("", 4, 4), ("--without old/0 --offset-gap 1000000000", 3, 3 + OFFSET_MARGIN)]
+    {
         let empty = TestNode::builder().settings(with_store(url.clone())).start().stop();
         std::fs::remove_dir_all(empty.data_dir()).unwrap();
         let flags = format!("--yes --store {url} {flags}");
