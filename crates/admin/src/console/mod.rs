@@ -3,9 +3,13 @@
 
 use axum::response::{IntoResponse, Response};
 use duramen_client::wire::pb::DESCRIPTORS;
-use http::{HeaderMap, Method, Request, header};
+use flate2::Compression;
+use flate2::write::GzEncoder;
+use http::{HeaderMap, HeaderName, Method, Request, header};
 use prost::Message;
-use std::sync::LazyLock;
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::sync::{LazyLock, OnceLock};
 
 /// The name and the content of each file; `build.rs` lists them.
 static FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/console.rs"));
@@ -18,6 +22,17 @@ static API: LazyLock<Option<Vec<u8>>> = LazyLock::new(|| {
         file.source_code_info = None;
     }
     Some(set.encode_to_vec())
+});
+
+struct ServedFile {
+    content: &'static [u8],
+    /// The content in gzip, once a browser has requested it.
+    compressed: OnceLock<Option<Vec<u8>>>,
+}
+
+static SERVED: LazyLock<BTreeMap<&str, ServedFile>> = LazyLock::new(|| {
+    let all = FILES.iter().copied().chain(API.as_deref().map(|api| ("descriptors.bin", api)));
+    all.map(|(name, content)| (name, ServedFile { content, compressed: OnceLock::new() })).collect()
 });
 
 /// The console's content security policy. The page may run only its own scripts, may connect only to the node that
@@ -35,10 +50,7 @@ pub fn file(request: &Request<impl http_body::Body>) -> Option<Response> {
         "/" if is_browser_navigation(request.headers()) => "index.html",
         path => path.strip_prefix("/console/").filter(|name| *name != "index.html")?,
     };
-    let content = match name {
-        "descriptors.bin" => API.as_deref()?,
-        name => FILES.iter().find(|(known, _)| *known == name)?.1,
-    };
+    let file = SERVED.get(name)?;
     let kind = match name.rsplit('.').next() {
         Some("html") => "text/html; charset=utf-8",
         Some("js") => "text/javascript; charset=utf-8",
@@ -53,16 +65,30 @@ pub fn file(request: &Request<impl http_body::Body>) -> Option<Response> {
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::CACHE_CONTROL, "no-store"),
     ];
-    Some((headers, content).into_response())
+    if accepts(request.headers(), header::ACCEPT_ENCODING, "gzip") {
+        let compressed = file.compressed.get_or_init(|| compress(file.content)).as_deref()?;
+        return Some((headers, [(header::CONTENT_ENCODING, "gzip")], compressed).into_response());
+    }
+    Some((headers, file.content).into_response())
+}
+
+fn compress(content: &[u8]) -> Option<Vec<u8>> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+    encoder.write_all(content).and_then(|()| encoder.finish()).ok()
 }
 
 /// Returns whether the request comes from a browser that is opening a page. Such a request accepts `text/html`, whereas
 /// API clients accept `*/*` or JSON.
 fn is_browser_navigation(headers: &HeaderMap) -> bool {
-    let accepted = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    accepts(headers, header::ACCEPT, "text/html")
+}
+
+/// Returns whether the list in the header `name` has `wanted`.
+fn accepts(headers: &HeaderMap, name: HeaderName, wanted: &str) -> bool {
+    let accepted = headers.get_all(name).iter().filter_map(|value| value.to_str().ok());
     accepted.flat_map(|value| value.split(',')).any(|kind| {
         let kind = kind.split(';').next().unwrap_or_default();
-        kind.trim().eq_ignore_ascii_case("text/html")
+        kind.trim().eq_ignore_ascii_case(wanted)
     })
 }
 
