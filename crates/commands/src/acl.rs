@@ -293,7 +293,13 @@ fn load(file: &std::path::Path, dry_run: bool, common: &ClusterCommonArgs) -> Re
     if common.output_format.is_json() && !dry_run {
         return change(common, Change::Load(policy.to_string()));
     }
-    let difference = Difference::of(&stored_policy(&current_state(common)?)?, &policy);
+    let before = current_state(common)?;
+    let difference = Difference::of(&stored_policy(&before)?, &policy);
+    if dry_run && before.on && !policy.has_admin() {
+        return Err(Failure::new(FailureClass::BadInput, "this policy would be refused")
+            .cause("it gives nobody admin, so nobody could change it any more")
+            .advice("add a line such as `p, NAME, *, admin`"));
+    }
     if dry_run {
         return common
             .output_format

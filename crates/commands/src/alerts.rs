@@ -12,6 +12,9 @@ use duramen_model::escape::one_line;
 use duramen_model::{NodeId, Timestamp};
 use serde::Serialize;
 
+/// The kinds of alert whose subject is the same for every node that raises them, although the sentences differ.
+const SHARED_KINDS: [&str; 2] = ["node_lost", "open_transaction"];
+
 /// Arguments of `duramen alerts`.
 #[derive(Debug, Args)]
 pub struct AlertsArgs {
@@ -155,7 +158,7 @@ impl ClusterAlerts {
             let is_same = |other: &Alert| {
                 (&other.kind, &other.subject, other.ended_ms)
                     == (&alert.kind, &alert.subject, alert.ended_ms)
-                    && other.sentence == alert.sentence
+                    && (other.sentence == alert.sentence || SHARED_KINDS.contains(&&*alert.kind))
             };
             let name = node.map(NodeNameAndAddress::full);
             match distinct.iter_mut().find(|(other, _)| is_same(other)) {

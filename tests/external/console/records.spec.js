@@ -85,6 +85,14 @@ test("a search says that an open transaction holds records back", async ({ page,
   await look(page, "held-download");
   await press("Close");
 
+  cluster.run("group reset waiting --topic held --to start");
+  await page.goto(`${cluster.urls[0]}#/group?group=waiting`);
+  await press("Reset offsets");
+  await page.getByLabel("Move to").selectOption("end");
+  await press("Preview");
+  await sees("Nothing is changed yet");
+  await page.goto(`${cluster.urls[0]}#/records?topic=held&key=z`);
+
   await press("Live tail");
   await sees(/as they arrive.*An open transaction/s);
   cluster.run("transaction abort slow");

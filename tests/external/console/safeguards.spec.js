@@ -39,6 +39,11 @@ test("a change that deletes records or adds partitions needs the topic's name", 
   await name.fill("kept");
   await press("Save");
   await sees(/Topic with 4 partitions.*Retention by age\s+7s/s);
+
+  await press("Change");
+  await type("Replicas", "1");
+  await sees("delete the surplus copies");
+  await expect(name).toBeVisible();
 });
 
 test("a plugin that the node does not have is rejected", async ({ page }) => {

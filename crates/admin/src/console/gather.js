@@ -129,7 +129,8 @@ export function lagByTopic() {
       missing.push(`The lag covers only the ${LAG_GROUPS_MAX} of ${groups.length} groups that lag most.`);
     const lags = groups.slice(0, LAG_GROUPS_MAX).map(async ({ group, node }) => {
       const described = await optional(call("Groups/DescribeGroup", { group }, { node }));
-      const topics = [...Map.groupBy(described?.partitions ?? [], ({ topic }) => topic)];
+      const partitions = described ? [...described.partitions, ...described.other_partitions] : [];
+      const topics = [...Map.groupBy(partitions, ({ topic }) => topic)];
       return topics.map(([topic, all]) => ({
         topic,
         group,

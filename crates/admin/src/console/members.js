@@ -32,15 +32,20 @@ async function askEach(cluster, nodes, what, ask) {
 
 /**
  * Merges the open alerts about a node that does not respond, because each of the other nodes raises several. Only
- * `node_lost` keeps its advice, since the others advise commands at that node.
+ * `node_lost` keeps its advice, since the others advise commands at that node. Also merges those about a partition's open
+ * transaction, which each replica raises.
  * @type {(alerts: NodeAlert[], silent: number[]) => NodeAlert[]}
  */
-function mergedByLostNode(alerts, silent) {
+function merged(alerts, silent) {
   const subjects = silent.map((id) => `node ${id}`);
-  const groups = Map.groupBy(alerts, (one) => (!one.ended_ms && subjects.includes(one.subject) ? one.subject : one));
+  const isShared = (/** @type {NodeAlert} */ one) => subjects.includes(one.subject) || one.kind === "open_transaction";
+  const groups = Map.groupBy(alerts, (one) => (!one.ended_ms && isShared(one) ? one.subject : one));
   return [...groups].map(([key, same]) => {
     if (typeof key !== "string") return key;
-    const first = same.find(({ kind }) => kind === "node_lost") ?? { ...same[0], advice: "duramen cluster status" };
+    const first = same.find(({ kind }) => ["node_lost", "open_transaction"].includes(kind)) ?? {
+      ...same[0],
+      advice: "duramen cluster status",
+    };
     const kinds = new Set(same.map(({ kind }) => kind).filter((kind) => kind !== first.kind));
     return {
       ...first,
@@ -68,7 +73,7 @@ export async function allAlerts(known) {
     response.alerts.map((alert) => ({ ...alert, node: others.length ? nodeName(cluster, id) : undefined })),
   );
   const silent = others.filter((id) => !responses.has(id));
-  return { alerts: mergedByLostNode(alerts, silent), missing };
+  return { alerts: merged(alerts, silent), missing };
 }
 
 /** Returns the disk usage and the counters of all nodes, by node id. @param {MetadataResponse} cluster */

@@ -7,7 +7,7 @@
 import { call } from "./api.js";
 import { h } from "./dom.js";
 import { count, plural, sum, ZONE } from "./format.js";
-import { LINEARIZABLE, Reader } from "./scan.js";
+import { Reader } from "./scan.js";
 import { ask, checkName, choice, field, muted, nameField, table } from "./widgets.js";
 
 /** The maximum number of partitions whose new offset is looked up concurrently. */
@@ -21,7 +21,9 @@ const TARGETS = { start: "The start", end: "The end", time: "A time", offset: "A
 async function moveOf(topic, partition, before, { to, at }) {
   const reader = new Reader(topic, partition);
   /** @param {Partial<FetchRequest>} from */
-  const find = (from) => reader.fetch({ ...from, max_records: 1, max_bytes: 1, consistency: LINEARIZABLE });
+  const find = (from) => reader.fetch({ ...from, max_records: 1, max_bytes: 1 });
+  // A linearizable fetch of records would wait for open transactions.
+  await reader.findLogEnd(true);
   const { base_offset: start, high_watermark: end } = await find({ start: true, holes: true });
   const place = { topic: topic.name, partition, before };
   if (to === "time") {

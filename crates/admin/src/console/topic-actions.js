@@ -58,14 +58,16 @@ export async function changeTopic(topic) {
   const looksCompact = !before.has("cleanup") && Object.entries(UNLIMITED).every(([key, is]) => before.get(key) === is);
   const replicas = described?.replication_factor;
   let wanted = partitions.length;
+  let losesReplicas = false;
   /** What the node says that the entered settings delete. @type {{settings: string, text: string} | undefined} */
   let preview;
-  const needsName = () => wanted > partitions.length || !!preview;
+  const needsName = () => wanted > partitions.length || losesReplicas || !!preview;
   /** @param {import("./widgets.js").Asking} asking */
   const fields = ({ draw }) => {
     /** @param {{target: HTMLInputElement}} event */
     const oninput = ({ target }) => {
       if (target.name === "partitions") wanted = Number(target.value);
+      if (target.name === "replicas") losesReplicas = !!target.value && Number(target.value) < (replicas ?? Infinity);
       if (target.name === "settings") preview = undefined;
       draw();
     };
@@ -85,6 +87,7 @@ export async function changeTopic(topic) {
         field("Replicas", "replicas", { type: "number", min: 1, max: 99, value: replicas, placeholder: "unchanged" }),
       ),
       wanted > partitions.length && h("p.notice.warn", { role: "status" }, growth),
+      losesReplicas && h("p.notice.warn", { role: "status" }, "The nodes delete the surplus copies within seconds."),
       described && facts(retentionOf(before, defaults)),
       h("div", { oninput }, settingsField(before)),
       muted(

@@ -1,6 +1,7 @@
 //! `duramen.v1.Transactions` for operators: lists and aborts transactions.
 
 use super::AdminService;
+use super::admin::hidden_name;
 use super::observe::check_local_caller;
 use duramen_api::control::ControlApi;
 use duramen_api::transactions::{
@@ -12,6 +13,7 @@ use duramen_frontends::net::authenticator::{CallerAuthorizer, RequiredAccess};
 use duramen_frontends::refusal::Refusal;
 use duramen_frontends::transactions::{description_to_pb, phase_named};
 use duramen_metadata::access::{ANYONE, Action, Named};
+use duramen_model::TopicId;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response};
@@ -91,10 +93,15 @@ impl pb::transactions_server::Transactions for TransactionsService {
         // If the caller is another node, send one entry more than the limit, so that it can detect the truncation.
         found.truncate(LISTED_MAX + usize::from(scope == CoordinatorQueryScope::Here));
         let catalogue = self.control.catalogue();
-        let transactions = found
-            .into_iter()
-            .map(|transaction| description_to_pb(transaction, &catalogue))
-            .collect();
+        let mut transactions: Vec<_> =
+            found.into_iter().map(|it| description_to_pb(it, &catalogue)).collect();
+        if scope == CoordinatorQueryScope::Cluster {
+            for at in transactions.iter_mut().flat_map(|it| &mut it.partitions) {
+                if !at.topic.is_empty() && !auth.may_see_topic(&at.topic).map_err(Refusal::from)? {
+                    at.topic = hidden_name(TopicId(at.topic_id));
+                }
+            }
+        }
         Ok(Response::new(pb::TransactionList { transactions, more }))
     }
 

@@ -189,7 +189,8 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
             let refusal = created.as_ref().err().and_then(|failure| failure.refusal.as_ref());
             if if_not_exists && refusal.is_some_and(|it| it.code == Code::AlreadyExists) {
                 eprintln!("note: {name} exists, and was not changed");
-                return Ok(());
+                let existing = serde_json::json!({"exists": name});
+                return common.output_format.print(&existing, |_| String::new());
             }
             let (created, names) = created?;
             warn_of_two_replicas(&created.name, created.replication_factor);

@@ -30,6 +30,9 @@ import {
   withCode,
 } from "../widgets.js";
 
+/** Nodes tell each other their Kafka addresses in these labels. */
+const KAFKA_LABELS = ["kafka", "kafka_advertised"];
+
 const ROWS = 50;
 
 /** @param {UsageResponse} [usage] */
@@ -64,7 +67,12 @@ function nodeCard(status, node, usage) {
       Version: version,
       Leads: bar(leaders, replicas, (led) => `${count(led)} of ${plural(replicas, "replica")}`),
       "Disk use": diskUse(usage),
-      ...Object.fromEntries(labels.map(({ key, value }) => [`Label ${key}`, code(value)]).sort()),
+      ...Object.fromEntries(
+        labels
+          .filter(({ key }) => !KAFKA_LABELS.includes(key))
+          .map(({ key, value }) => [`Label ${key}`, code(value)])
+          .sort(),
+      ),
       ...(progress && { Leaving: progress }),
     }),
   );

@@ -10,7 +10,7 @@ import { alertOf, distinct, explanation, lostNodes, pagesFirst, troubles } from 
 import { bytes, count, millis, percent, perSecond } from "../format.js";
 import { isHidden, isInternal, nodesUp } from "../gather.js";
 import { allAlerts, allUsage, appendedInCluster } from "../members.js";
-import { badge, card, empty, facts, firstOf, heading, link, warnings } from "../widgets.js";
+import { badge, card, empty, facts, firstOf, heading, link, muted, warnings } from "../widgets.js";
 
 /** The metrics cost the node more than all other requests of this page together, so not every poll fetches them. */
 const METRICS_KEPT_MS = 5000;
@@ -109,7 +109,8 @@ async function load(nodeMetrics) {
   ];
   const hasFindings = findings().length > 0;
   const me = status?.nodes.find(({ id }) => id === status.node);
-  const topics = status?.topics.filter((topic) => !isInternal(topic) && !isHidden(topic.name)) ?? cluster.topics;
+  const listed = status ?? (await optional(call("Admin/ListTopics")));
+  const topics = listed?.topics.filter((topic) => !isInternal(topic) && !isHidden(topic.name)) ?? cluster.topics;
   const drawCharts = local && charts(local.charts, appendedInCluster(usage.responses));
   // A node that is down reports neither alerts nor usage. Show only one notice for it.
   const missing = raised?.missing.length ? raised.missing : now ? usage.missing : [];
@@ -127,7 +128,7 @@ async function load(nodeMetrics) {
       "div.card.figures",
       {},
       facts({
-        Nodes: status ? link(nodesUp(status), "cluster") : count(cluster.nodes.length),
+        Nodes: status ? link(nodesUp(status), "cluster") : [count(cluster.nodes.length), " ", muted("(state unknown)")],
         Topics: link(count(topics.length), "topics"),
         Partitions: count(topics.flatMap(({ partitions }) => [...partitions]).length),
         "Stored here": bytes(now?.duramen_log_size_bytes),

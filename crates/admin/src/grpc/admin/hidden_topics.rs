@@ -5,7 +5,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::net::authenticator::CallerAuthorizer;
 use duramen_metadata::access::{Action, Denied};
 use duramen_metadata::cluster::Catalogue;
-use duramen_model::AUDIT_TOPIC;
+use duramen_model::{AUDIT_TOPIC, TopicId};
 use std::collections::BTreeMap;
 
 /// The topics that a client may not describe, each with its placeholder.
@@ -17,7 +17,7 @@ impl<'c> HiddenTopics<'c> {
         for (name, topic) in &catalogue.topics {
             let is_built_in = topic.internal().is_some() || name.as_str() == AUDIT_TOPIC;
             if !is_built_in && !auth.permits(&[Action::Describe], name.as_str())? {
-                hidden.insert(name.as_str(), format!("(hidden-{})", topic.id.0));
+                hidden.insert(name.as_str(), hidden_name(topic.id));
             }
         }
         Ok(Self(hidden))
@@ -52,6 +52,11 @@ impl<'c> HiddenTopics<'c> {
         let sentences = status.troubles.iter_mut().chain(&mut status.notes);
         sentences.chain(of_problems).chain(of_nodes).for_each(|text| self.hide_in(text));
     }
+}
+
+/// Returns the text that stands for a topic whose name the client may not see.
+pub(in crate::grpc) fn hidden_name(topic: TopicId) -> String {
+    format!("(hidden-{})", topic.0)
 }
 
 #[cfg(test)]

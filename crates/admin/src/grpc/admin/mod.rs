@@ -21,6 +21,7 @@ mod upgrade;
 mod users;
 
 pub use backup::BackupAndRestoreApis;
+pub(super) use hidden_topics::hidden_name;
 pub(super) use recoveries::RecoveriesService;
 pub(super) use restores::RestoresService;
 

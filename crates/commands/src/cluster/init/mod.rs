@@ -99,7 +99,13 @@ pub(super) fn run(args: &ClusterInitArgs) -> Result<(), Failure> {
     {
         eprintln!("note: {note}");
     }
-    stdout::write_text(&texts::steps(&machines, dir, &target.join(ADMIN_DIR), *days))
+    stdout::write_text(&texts::steps(
+        &machines,
+        dir,
+        &target.join(ADMIN_DIR),
+        *days,
+        args.retention_age.as_deref(),
+    ))
 }
 
 /// Writes the certificates, keys and settings into the empty directory `dir`.

@@ -62,7 +62,14 @@ fn addresses(all: &[NewNodeNameAndHost], port: u16) -> Vec<String> {
 
 /// Returns the instructions for the remaining setup steps. `dir` is the output directory as the user typed it, and
 /// `admin` is the absolute path of the administrator's directory.
-pub fn steps(all: &[NewNodeNameAndHost], dir: &Path, admin: &Path, days: u32) -> String {
+pub fn steps(
+    all: &[NewNodeNameAndHost],
+    dir: &Path,
+    admin: &Path,
+    days: u32,
+    retention_age: Option<&str>,
+) -> String {
+    let kept = retention_age.unwrap_or("ever, unless you set a retention");
     let count = all.len();
     let too_few = if count < FAULT_TOLERANT_NODES_MIN {
         "With fewer than three nodes, the cluster stops when one of them is lost.\n"
@@ -80,7 +87,7 @@ pub fn steps(all: &[NewNodeNameAndHost], dir: &Path, admin: &Path, days: u32) ->
          duramen user add alice\n  \
          duramen acl add alice 'orders*' produce,consume\n\n\
          Keep {ADMIN_DIR} away from the nodes: its keys create certificates, and may do everything in the cluster.\n\
-         The certificates expire within {days} days, one after another. Records are kept for ever, unless you set a retention.\n\
+         The certificates expire within {days} days, one after another. Records are kept for {kept}.\n\
          {too_few}",
         dir.display(),
         start_instructions(all, dir),
@@ -174,7 +181,8 @@ mod tests {
     #[test]
     fn the_steps_can_be_pasted_into_a_shell() {
         let all = machines("n1=fd00::1");
-        let text = steps(&all, "x".as_ref(), "/ada's files/admin".as_ref(), 365);
+        let text = steps(&all, "x".as_ref(), "/ada's files/admin".as_ref(), 365, Some("7d"));
+        assert!(text.contains("Records are kept for 7d."), "{text}");
         assert!(text.contains("export DURAMEN_ADDR='[fd00::1]:8400'\n"), "{text}");
         assert!(text.contains(r"export DURAMEN_TLS_DIR='/ada'\''s files/admin'"), "{text}");
         assert!(text.contains("fewer than three nodes"), "{text}");
