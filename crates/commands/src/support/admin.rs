@@ -86,6 +86,10 @@ pub fn admin_failure(error: ClientError) -> Failure {
     let failure = Failure::from(error);
     match code {
         _ if failure.is_committed_change() => committed_change_failure(failure),
+        // The node's message already says how to list the topics.
+        Some(Code::NotFound) if failure.has_reason(DetailedReason::UnknownTopic) => {
+            Failure { advice: None, ..failure }
+        }
         Some(Code::NotFound) => {
             failure.advice("`duramen topic list` and `duramen node list` show all topics and nodes")
         }

@@ -80,7 +80,7 @@ pub(super) fn find_topic<'c>(
     name: &TopicName,
 ) -> Result<&'c Topic, Refusal> {
     catalogue.topics.get(name).ok_or_else(|| {
-        Refusal::not_found(format!("there is no topic {name}"))
+        Refusal::not_found(format!("there is no topic {name}: `duramen topic list` shows all"))
             .with_detailed_reason(DetailedReason::UnknownTopic)
     })
 }
