@@ -85,6 +85,7 @@ test("a search says that an open transaction holds records back", async ({ page,
   await look(page, "held-download");
   await press("Close");
 
+  cluster.run("acl add alice group:waiting Read");
   cluster.run("group reset waiting --topic held --to start");
   await page.goto(`${cluster.urls[0]}#/group?group=waiting`);
   await press("Reset offsets");
