@@ -28,6 +28,7 @@ const HOLD_IDLE_MAX: Duration = Duration::from_secs(30);
 const LIMITED_COPIES_MAX: usize = 2;
 
 /// Backs up a running cluster. The backup starts over if a node that it reads from stops, or if a topic is deleted.
+/// It then takes a new name, because the order of the names must be the order of the data.
 ///
 /// # Errors
 /// [`BackupError`]. Earlier backups are unchanged, and the next backup reuses the files that this one uploaded.
@@ -39,39 +40,17 @@ pub async fn create(
     let mut attempts =
         BackupRetryState { source: source.clone(), progress, attempts_left: ATTEMPTS_MAX };
     let mut cluster = attempts.hold().await?;
-    let location = location_id(store);
     if source.run.expects_earlier_backups {
         check_not_gone(store, &mut cluster).await?;
     }
-    let held_at = Instant::now();
     let cluster_id = cluster.cluster_id.clone();
-    let copy = async |to: BackupDestination<'_>, stored| {
-        let cluster = if held_at.elapsed() < HOLD_IDLE_MAX {
-            cluster
-        } else {
-            attempts.hold_again(&cluster_id).await?
-        };
-        attempts.copy_all(to, cluster, stored).await
-    };
-    let published = async |manifest: &Manifest, mut cluster: ClusterRetentionHold| {
-        let backup = manifest.name.clone();
-        let taken_ms = manifest.taken_ms;
-        let finish =
-            pb::HoldRequest { backup, taken_ms, location, ..hold_request(pb::HoldStep::Finish) };
-        if let Err(error) = cluster.step(&finish).await {
-            progress.add_warning(format!("a node was not notified of the backup: {error}"));
+    loop {
+        match Box::pin(attempts.run(store, cluster)).await {
+            Ok(manifest) => return Ok(manifest),
+            Err(error) => attempts.prepare_retry(error).await?,
         }
-    };
-    Box::pin(run_with_lease(
-        store,
-        &cluster_id,
-        source.is_full,
-        &source.run,
-        progress,
-        copy,
-        published,
-    ))
-    .await
+        cluster = attempts.hold_again(&cluster_id).await?;
+    }
 }
 
 /// Returns the number by which nodes remember a store's URL.
@@ -107,7 +86,7 @@ struct BackupRetryState<'m> {
 impl BackupRetryState<'_> {
     /// Prepares the next attempt after `error`, or returns the error if it is not retriable or no attempts are left.
     async fn prepare_retry(&mut self, error: BackupError) -> Result<(), BackupError> {
-        self.attempts_left -= 1;
+        self.attempts_left = self.attempts_left.saturating_sub(1);
         if self.attempts_left == 0 || !matches!(error, BackupError::Interrupted { .. }) {
             return Err(error);
         }
@@ -141,29 +120,43 @@ impl BackupRetryState<'_> {
         cluster.ok_or_else(|| failed("the same addresses now belong to another cluster"))
     }
 
-    async fn copy_all(
+    /// Makes one attempt at the backup. The next attempt reuses the files that a failed one has uploaded.
+    async fn run(
         &mut self,
-        to: BackupDestination<'_>,
-        mut cluster: ClusterRetentionHold,
-        mut stored: StoredPartitions,
-    ) -> Result<(Manifest, ClusterRetentionHold), BackupError> {
+        store: &Store,
+        cluster: ClusterRetentionHold,
+    ) -> Result<Manifest, BackupError> {
+        let held_at = Instant::now();
         let cluster_id = cluster.cluster_id.clone();
-        loop {
-            let error = match attempt(to, &mut cluster, &mut stored).await {
-                Ok(cut) => return Ok((manifest(to, cluster_id, cut, stored), cluster)),
-                Err(error) => error,
+        let (is_full, options, progress) =
+            (self.source.is_full, self.source.run.clone(), self.progress);
+        let copy = async |to: BackupDestination<'_>, mut stored| {
+            let mut cluster = if held_at.elapsed() < HOLD_IDLE_MAX {
+                cluster
+            } else {
+                self.hold_again(&cluster_id).await?
             };
-            drop(cluster);
-            self.prepare_retry(error).await?;
-            stored.extend(to.notes.stored());
-            cluster = self.hold_again(&cluster_id).await?;
-        }
+            let cut = copy_up_to_cut(to, &mut cluster, &mut stored).await?;
+            Ok((manifest(to, cluster_id.clone(), cut, stored), cluster))
+        };
+        let published = async |manifest: &Manifest, mut cluster: ClusterRetentionHold| {
+            let finish = pb::HoldRequest {
+                backup: manifest.name.clone(),
+                taken_ms: manifest.taken_ms,
+                location: location_id(store),
+                ..hold_request(pb::HoldStep::Finish)
+            };
+            if let Err(error) = cluster.step(&finish).await {
+                progress.add_warning(format!("a node was not notified of the backup: {error}"));
+            }
+        };
+        run_with_lease(store, &cluster_id, is_full, &options, progress, copy, published).await
     }
 }
 
 /// Chooses consistent end offsets for all partitions, and copies the records up to those offsets. Records that the
 /// object store already has, according to `stored`, are not copied again.
-async fn attempt(
+async fn copy_up_to_cut(
     to: BackupDestination<'_>,
     cluster: &mut ClusterRetentionHold,
     stored: &mut StoredPartitions,

@@ -158,8 +158,7 @@ impl UnfinishedBackup {
 pub(super) struct UploadCheckpointWriter {
     store: Store,
     name: String,
-    /// The next progress note, and the partitions that result from all changes so far.
-    state: Mutex<(UploadCheckpoint, StoredPartitions)>,
+    next_note: Mutex<UploadCheckpoint>,
     /// The number of notes written, and the time of the last write. Locked while a note is written.
     written: tokio::sync::Mutex<(u32, Instant)>,
 }
@@ -170,20 +169,14 @@ impl UploadCheckpointWriter {
         Self {
             store: store.clone(),
             name: name.into(),
-            state: Mutex::new((note, StoredPartitions::new())),
+            next_note: Mutex::new(note),
             written: tokio::sync::Mutex::new((0, Instant::now())),
         }
     }
 
     /// Records a partition's newly uploaded files, to be written with the next progress note.
     pub fn add(&self, change: NewlyUploadedPartitionFiles) {
-        let (note, stored) = &mut *self.state.lock();
-        note.changes.push(change.clone());
-        change.apply(stored);
-    }
-
-    pub fn stored(&self) -> StoredPartitions {
-        self.state.lock().1.clone()
+        self.next_note.lock().changes.push(change);
     }
 
     /// Writes the pending changes, if any, as the next progress note. Writes are rate-limited unless `is_last` is set.
@@ -193,13 +186,13 @@ impl UploadCheckpointWriter {
         if !is_last && number >= PROMPT_NOTES_MAX && at.elapsed() < NOTE_INTERVAL {
             return Ok(());
         }
-        let note = self.state.lock().0.clone();
+        let note = self.next_note.lock().clone();
         if note.changes.is_empty() {
             return Ok(());
         }
         // If this upload is cancelled, the changes are kept for the next attempt.
         self.store.put(&note_key(&self.name, number), note.encode()).await?;
-        self.state.lock().0.changes.drain(..note.changes.len());
+        self.next_note.lock().changes.drain(..note.changes.len());
         *written = (number + 1, Instant::now());
         Ok(())
     }

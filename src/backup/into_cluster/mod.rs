@@ -68,10 +68,14 @@ pub struct ClusterRestoreOptions {
 
 impl ClusterRestoreOptions {
     /// Returns the running cluster's `log.retention_age`, which applies to restored topics that have none of their own.
+    /// Returns `assumed` if the node is too old to say.
     ///
     /// # Errors
     /// Fails if no node responds, or the caller may not restore topics.
-    pub async fn default_retention_ms(&self) -> Result<Option<u64>, BackupError> {
+    pub async fn default_retention_ms(
+        &self,
+        assumed: Option<u64>,
+    ) -> Result<Option<u64>, BackupError> {
         let mut nodes = TargetClusterConnections::new(self);
         let began = Instant::now();
         loop {
@@ -79,7 +83,7 @@ impl ClusterRestoreOptions {
                 Err(BackupError::Interrupted { .. }) if began.elapsed() < self.retry_timeout => {
                     sleep(RETRY_DELAY).await;
                 }
-                state => return Ok(state?.retention_age_ms),
+                state => return Ok(state?.retention_age_ms.or(assumed).filter(|age| *age > 0)),
             }
         }
     }

@@ -42,6 +42,7 @@ impl SourceGroupOffsets {
         listing: &SourceTopicListing,
         earlier: &EarlierKafkaBackupContents,
     ) -> Result<Self, KafkaError> {
+        let needs_all_groups = brokers.source.is_final && !brokers.source.accepts_missing_groups;
         let mut groups = Self::default();
         let mut unlisted: BTreeSet<&str> = earlier.groups.iter().map(String::as_str).collect();
         for address in &listing.brokers {
@@ -52,7 +53,7 @@ impl SourceGroupOffsets {
                 let name: &str = &group.group_id.0;
                 unlisted.remove(name);
                 if is_share_group(group) {
-                    if brokers.source.is_final && !brokers.source.accepts_share_groups {
+                    if needs_all_groups {
                         return Err(KafkaFault::Unsupported.with_reason(format!(
                             "the offsets of the share group {} cannot be copied, so it would skip \
                              its backlog: let it finish on Kafka, and then pass --force",
@@ -80,10 +81,17 @@ impl SourceGroupOffsets {
         if after.coordinators != listing.coordinators || after.brokers != listing.brokers {
             return Err(KafkaFault::Unavailable.with_reason("the group coordinators are moving"));
         }
-        // Warn if groups may be missing, because Kafka silently omits those that the client may not describe.
+        // Kafka silently omits the groups that the client may not describe.
+        let sees_all = may_describe_cluster(brokers, listing).await?;
+        if needs_all_groups && !sees_all {
+            return Err(KafkaFault::Denied.with_reason(
+                "Kafka may hide groups from this user, and their consumers would lose their place: \
+                 grant Describe on the cluster, or compare the groups yourself and pass --force",
+            ));
+        }
         if groups.committed_offsets.is_empty() {
             groups.not_copied.insert(NO_COMMITTED_OFFSETS.into());
-        } else if !may_describe_cluster(brokers, listing).await? {
+        } else if !sees_all {
             groups.not_copied.insert(MAY_BE_HIDDEN.into());
         }
         Ok(groups)

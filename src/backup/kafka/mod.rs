@@ -70,8 +70,8 @@ pub struct KafkaBackupOptions {
     /// Whether to require that Kafka is idle. If set, the backup fails when an end offset or a committed offset moves,
     /// or when a transaction is open.
     pub is_final: bool,
-    /// Whether a final copy may succeed although Kafka has share groups, whose offsets are not copied.
-    pub accepts_share_groups: bool,
+    /// Whether a final copy may succeed without the offsets of share groups, and of groups that Kafka may hide.
+    pub accepts_missing_groups: bool,
     /// Whether `?` replaces the bytes of header keys that are not valid UTF-8. Otherwise such a key fails the backup.
     pub masks_header_keys: bool,
     /// The limits on record and batch sizes that apply on the nodes to which the backup will be restored.
@@ -91,29 +91,39 @@ pub async fn create(
     progress: &ProgressReporter,
 ) -> Result<(Manifest, Vec<String>), BackupError> {
     let brokers = SourceKafkaClient::connect(source, progress).await?;
-    let mut not_copied = Vec::new();
-    let copy = async |to: BackupDestination<'_>, stored| {
-        Ok((Box::pin(copy_all(to, &brokers, stored, &mut not_copied)).await?, ()))
-    };
-    let run = run_with_lease(
-        store,
-        &brokers.cluster_id,
-        source.is_full,
-        &source.run,
-        progress,
-        copy,
-        async |_, ()| {},
-    );
-    let manifest = Box::pin(run).await?;
-    Ok((manifest, not_copied))
+    let mut attempts_left = if source.is_final { 1 } else { ATTEMPTS_MAX };
+    loop {
+        attempts_left -= 1;
+        let mut not_copied = vec![NEVER_COPIED.to_owned()];
+        let copy = async |to: BackupDestination<'_>, stored: StoredPartitions| {
+            Ok((Box::pin(copy_all(to, &brokers, &stored, &mut not_copied)).await?, ()))
+        };
+        let run = run_with_lease(
+            store,
+            &brokers.cluster_id,
+            source.is_full,
+            &source.run,
+            progress,
+            copy,
+            async |_, ()| {},
+        );
+        match Box::pin(run).await {
+            // The end offsets and committed offsets that were read at the beginning are no longer valid.
+            Err(BackupError::Kafka(error))
+                if error.fault == KafkaFault::Replaced && attempts_left > 0 =>
+            {
+                progress.add_warning(format!("the backup starts over: {error}"));
+            }
+            outcome => return Ok((outcome?, not_copied)),
+        }
+    }
 }
 
-/// Copies all selected topics. Starts over if a topic is deleted or a partition loses records meanwhile, because the
-/// end offsets and committed offsets that were read at the beginning are then invalid.
+/// Copies all selected topics.
 async fn copy_all(
     to: BackupDestination<'_>,
     brokers: &SourceKafkaClient<'_>,
-    mut stored: StoredPartitions,
+    stored: &StoredPartitions,
     not_copied: &mut Vec<String>,
 ) -> Result<Manifest, BackupError> {
     let source = brokers.source;
@@ -125,32 +135,8 @@ async fn copy_all(
              `duramen backup delete URL NAME` deletes them"
         ));
     }
-    let mut attempts_left = if source.is_final { 1 } else { ATTEMPTS_MAX };
-    loop {
-        attempts_left -= 1;
-        *not_copied = vec![NEVER_COPIED.to_owned()];
-        match Box::pin(attempt(to, brokers, &earlier, &stored, not_copied)).await {
-            Err(BackupError::Kafka(error))
-                if error.fault == KafkaFault::Replaced && attempts_left > 0 =>
-            {
-                to.progress.add_warning(format!("the backup starts over: {error}"));
-                stored.extend(to.notes.stored());
-            }
-            outcome => return outcome,
-        }
-    }
-}
-
-async fn attempt(
-    to: BackupDestination<'_>,
-    brokers: &SourceKafkaClient<'_>,
-    earlier: &EarlierKafkaBackupContents,
-    stored: &StoredPartitions,
-    not_copied: &mut Vec<String>,
-) -> Result<Manifest, BackupError> {
-    let source = brokers.source;
     let taken_ms = now_ms();
-    let survey = SourceMetadataSnapshot::take(brokers, earlier).await?;
+    let survey = SourceMetadataSnapshot::take(brokers, &earlier).await?;
     for pattern in &survey.unmatched_exclusions {
         to.progress
             .add_warning(format!("--exclude-topic {pattern} matches no topic that Kafka shows"));
@@ -177,7 +163,7 @@ async fn attempt(
     partitions.extend(layout.write_other_partitions(to, &survey).await?);
     if source.is_final {
         sleep_until(surveyed_at + UNCHANGED_TIME_MIN).await;
-        let after = SourceMetadataSnapshot::take(brokers, earlier).await?;
+        let after = SourceMetadataSnapshot::take(brokers, &earlier).await?;
         after.check_no_transaction()?;
         survey.check_same(&after)?;
         for group in &after.active_groups {

@@ -53,7 +53,7 @@ pub(super) struct CreateArgs {
     #[arg(long, conflicts_with = "require_existing")]
     start_over: bool,
     /// Do not delay acknowledgements, for a link that is too slow for that. The backup may then hold a record without
-    /// one that was acknowledged before it. With --final: go on although Kafka has share groups.
+    /// one that was acknowledged before it. With --final: go on although Kafka has share groups, or may hide groups.
     #[arg(long)]
     force: bool,
     /// Fail unless the URL already holds a backup. This also catches a mistyped URL.
@@ -166,7 +166,7 @@ impl CreateArgs {
             is_full: *is_full,
             run,
             is_final: kafka.is_final,
-            accepts_share_groups: self.force,
+            accepts_missing_groups: self.force,
             masks_header_keys: kafka.mask_invalid_header_keys,
             limits: BatchLimits {
                 batch_bytes_max,

@@ -58,7 +58,8 @@ pub(super) async fn run(args: &RestoreArgs, store: &Store) -> Result<(), Failure
         restores_schemas: !args.no_schemas,
         retry_timeout: RETRY_TIMEOUT,
     };
-    manifest.retention_age_ms = target.default_retention_ms().await.map_err(backup_failure)?;
+    manifest.retention_age_ms =
+        target.default_retention_ms(manifest.retention_age_ms).await.map_err(backup_failure)?;
     args.check(&manifest, &target.topics)?;
     if !args.no_retention {
         note_retention(&manifest, &target.topics);

@@ -191,7 +191,7 @@ impl RestoreArgs {
             check_only_cluster(store, &manifest).await?;
         }
         if self.backup.is_none() {
-            notes::warn_of_later_attempt(store, &manifest).await;
+            notes::check_later_attempt(store, &manifest).await?;
         }
         let known = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
         if let Some(topic) = self.topic.iter().find(|name| !known.contains_key(*name)) {

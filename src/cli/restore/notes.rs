@@ -10,15 +10,26 @@ use duramen_model::{AUDIT_TOPIC, Timestamp, TopicName};
 use duramen_store::Store;
 
 /// Warns if there is an unfinished backup that is more recent than `newest`, the newest complete backup.
-pub(super) async fn warn_of_later_attempt(store: &Store, newest: &Manifest) {
+///
+/// # Errors
+/// `newest` is a final copy of Kafka. It is no longer known to be final, since Kafka may have received records since.
+pub(super) async fn check_later_attempt(store: &Store, newest: &Manifest) -> Result<(), Failure> {
     // Ignore store errors here, because the restore itself reports them.
-    if let Ok(Some(later)) = backup::unfinished_after(store, &newest.name).await {
-        eprintln!(
-            "warning: the later backup {later} has failed or is still running, so an earlier one is \
-             restored, taken {}",
-            Timestamp(newest.taken_ms).rfc3339()
-        );
+    let Ok(Some(later)) = backup::unfinished_after(store, &newest.name).await else {
+        return Ok(());
+    };
+    let attempt = format!("the later backup {later} has failed or is still running");
+    let taken = Timestamp(newest.taken_ms).rfc3339();
+    if KafkaBackupKind::of(newest) == Some(KafkaBackupKind::Final) {
+        return Err(Failure::new(FailureClass::BadInput, attempt)
+            .cause(format!("the final copy lacks whatever Kafka has received since {taken}"))
+            .advice(format!(
+                "copy with --final until that succeeds, or accept this copy with --backup {}",
+                newest.name
+            )));
     }
+    eprintln!("warning: {attempt}, so an earlier one is restored, taken {taken}");
+    Ok(())
 }
 
 /// Returns the topics that are restored to a new node, as the pairs of old and new name that [`before_restore`] takes.

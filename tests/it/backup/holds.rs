@@ -126,6 +126,25 @@ fn a_backup_goes_on_through_a_change_of_leaders_and_starts_over_without_a_dead_n
 }
 
 #[test]
+fn a_backup_that_starts_over_counts_as_newer_than_one_that_was_made_meanwhile() {
+    simulate(|| {
+        let mut cluster = Cluster::start(3);
+        let (store, _) = Store::in_memory();
+        cluster.create_topic("t", 1, 3);
+        append(&cluster, "t", &["a"]);
+        let source = source(&cluster);
+        let (late, notes) = create_around(&store, &source, || {
+            block_on(backup::create(&store, &source, &ProgressReporter::default())).unwrap();
+            cluster.crash(cluster.leader_of("t", 0));
+            append(&cluster, "t", &["b"]);
+        });
+        assert!(notes.contains("starts over"), "{notes}");
+        assert_eq!(values(&store, &late, "t"), ["a", "b"]);
+        assert_eq!(block_on(backup::open(&store, None)).unwrap().name, late.name);
+    });
+}
+
+#[test]
 fn a_stuck_commit_and_a_missing_leader_are_named_before_any_commit_is_paused() {
     simulate(|| {
         let cluster = Cluster::start(1);

@@ -81,7 +81,10 @@ fn the_output_says_when_some_groups_may_be_hidden() {
     migration.broker.state().group("billing").offset = Some(2);
     migration.broker.state().group("reports").is_hidden = true;
     let warning = "groups that the user may not describe";
+    migration.broker.state().may_describe_cluster = false;
     assert!(succeeds(&migration.copy("")).contains(warning));
+    ends(&migration.copy("--final"), 77, "grant Describe on the cluster");
+    assert!(succeeds(&migration.copy("--final --force")).contains(warning));
     migration.broker.state().may_describe_cluster = true;
     let output = succeeds(&migration.copy(""));
     assert!(!output.contains(warning) && output.contains("the group reports"), "{output}");

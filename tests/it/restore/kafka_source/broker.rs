@@ -99,7 +99,8 @@ impl Broker {
     pub fn start(tls: Option<Arc<rustls::ServerConfig>>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        let mut state = State { port: address.port(), ..State::default() };
+        let mut state =
+            State { port: address.port(), may_describe_cluster: true, ..State::default() };
         state.create("orders").append(0, &["a", "b", "c"]);
         let state = Arc::new(Mutex::new(state));
         let shared = Arc::clone(&state);

@@ -40,7 +40,7 @@ fn a_quota_slows_the_copy_and_does_not_end_it() {
         masks_header_keys: false,
         limits: BatchLimits::default(),
         retry_timeout: Duration::ZERO,
-        accepts_share_groups: true,
+        accepts_missing_groups: true,
     };
     let meter = ProgressReporter::default();
     block_on(kafka::create(&migration.store(), &source, &meter)).unwrap();

@@ -53,7 +53,7 @@ fn notes_name_a_topic_as_it_is_called_after_the_restore() {
 }
 
 #[test]
-fn a_restore_needs_a_final_copy_and_warns_of_a_later_attempt() {
+fn a_restore_needs_a_final_copy_that_no_later_attempt_has_put_in_doubt() {
     let migration = Migration::new();
     succeeds(&migration.copy(""));
     ends(&migration.restore_to("first"), 64, "is not marked as a final copy");
@@ -62,7 +62,8 @@ fn a_restore_needs_a_final_copy_and_warns_of_a_later_attempt() {
     assert!(!output.contains("warning"), "{output}");
     migration.broker.state().group("billing").is_pending = true;
     ends(&migration.copy("--final"), 75, "transaction");
-    ends(&migration.restore_to("third"), 0, "has failed or is still running");
+    ends(&migration.restore_to("third"), 64, "has failed or is still running");
+    succeeds(&format!("{} --backup {}", migration.restore_to("third"), migration.newest().name));
 }
 
 #[test]

@@ -82,7 +82,9 @@ impl pb::restores_server::Restores for RestoresService {
             topics: found
                 .map(|(name, topic)| describe_restoring_topic(catalogue, &alive, name, topic))
                 .collect(),
-            retention_age_ms: self.admin.default_retention.0.map(|age| age.as_millis() as u64),
+            retention_age_ms: Some(
+                self.admin.default_retention.0.map_or(0, |age| age.as_millis() as u64),
+            ),
         }))
     }
 
