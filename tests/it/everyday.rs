@@ -23,6 +23,7 @@ fn a_misspelt_plugin_cannot_stop_a_topic() {
     }
     at(node, "produce log one");
     at(node, "topic alter log --set plugins=nope --set plugin_unavailable=skip");
+    refused(&format!("topic alter log --set plugin_unavailable=reject --addr {node}"), "no plugin");
 }
 
 #[test]

@@ -160,7 +160,7 @@ fn edit(common: &ClusterCommonArgs, lines: &Policy, is_added: bool) -> Result<()
     let none = Policy::default();
     let difference =
         if is_added { Difference::of(&none, lines) } else { Difference::of(lines, &none) };
-    if is_added {
+    if is_added && !lines.members.is_empty() {
         warn_of_empty_roles(lines, &stored_policy(&state)?);
     }
     common.output_format.print(&state, |state| format!("{}{difference}", heading(state)))

@@ -88,3 +88,20 @@ fn a_client_can_neither_fence_nor_use_nor_see_the_id_of_another() {
     assert_eq!(write_marker(root, producer), 0);
     assert_eq!(producer.end(alice, true).unwrap_err(), Code::ProducerFenced);
 }
+
+#[test]
+fn a_deny_hides_an_id_and_a_group_from_a_client_that_may_describe_everything() {
+    let issuer = Issuer::new();
+    let node = TestNode::builder().settings(issuer.trusted()).start();
+    issuer.enforce(
+        node.rpc_addr(),
+        "p, carol, *, describe\np, carol, transaction:*, Describe\np, carol, transaction:b, Describe, deny",
+    );
+    let root = &mut signed_in(&issuer, &node, "root");
+    started(root, "a").add_group(root).unwrap();
+    started(root, "b");
+    let mut carol = issuer.client(node.rpc_addr(), "carol").transactions();
+    let listed = block_on(carol.list_transactions(Default::default())).unwrap().transactions;
+    let seen: Vec<_> = listed.iter().map(|it| (it.id.as_str(), it.groups.join(","))).collect();
+    assert_eq!(seen, [("a", "(hidden)".into())]);
+}

@@ -7,7 +7,7 @@ use duramen::testing::{Cluster, block_on, until};
 use duramen_api::partition::{PartitionApi, ProduceError};
 use duramen_metadata::cluster::kafka_settings;
 use duramen_model::{Durability, Offset, Record, Term, Timestamp};
-use duramen_ops::settings::ByteSize;
+use duramen_ops::settings::{ByteSize, Value};
 use duramen_sim::simulate;
 use duramen_store::Store;
 use kafka_protocol::error::ResponseError as Code;
@@ -218,7 +218,9 @@ fn every_setting_of_kafka_takes_effect_without_an_election() {
 #[test]
 fn plugins_and_the_index_of_keys_come_and_go_without_an_election() {
     simulate(|| {
-        let topic = Watched::new(Cluster::start(3));
+        let topic = Watched::new(Cluster::start_with(3, |settings| {
+            settings.plugins.servers = Value::read("missing=127.0.0.1:1").unwrap();
+        }));
         let node = topic.cluster.node(topic.leader);
         let small = || topic.try_append(keyed("key", Some("x")));
         let has_actor = |name: &str| node.actors().iter().any(|it| it.to_string().ends_with(name));

@@ -77,6 +77,21 @@ fn an_open_transaction_holds_back_only_its_own_keys() {
 }
 
 #[test]
+fn a_read_that_runs_out_of_time_behind_a_transaction_does_not_blame_the_node() {
+    duramen_sim::simulate(|| {
+        let node = node_with(1, "");
+        begin(&node.partition(TOPIC, 0), 1, "a", Some("open"));
+        let addresses = [node.rpc_addr().to_string()];
+        let cluster =
+            block_on(duramen_client::ClusterClient::connect(&addresses, Default::default(), None));
+        // The time runs out during the second attempt, which the node holds for 5 s like the first.
+        let keys = cluster.unwrap().keys(TOPIC, std::time::Duration::from_secs(8));
+        let error = block_on(keys.get("a")).unwrap_err().to_string();
+        assert!(error.contains("a transaction has written the key"), "{error}");
+    });
+}
+
+#[test]
 fn a_key_that_is_rewritten_and_compacted_all_the_time_is_never_missed() {
     for settings in ["cleanup=compact", TABLE] {
         let node = node_with(1, settings);

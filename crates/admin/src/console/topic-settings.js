@@ -42,10 +42,11 @@ export function retentionOf(settings, defaults) {
   const cleanup = settings.get("cleanup") ?? "delete";
   if (!cleanup.includes("delete")) return { Retention: `does not apply, because cleanup is ${cleanup}` };
   const shown = (/** @type {string | undefined} */ value) => (value === "none" ? "unlimited" : value);
+  const unknown = lacks("describe") ? "the node's default, which needs describe on * to see" : "the node's default";
   /** @param {string} key */
   const limit = (key) => {
     const common = shown(defaults.get(`log.${key}`));
-    return shown(settings.get(key)) ?? (common ? `${common} (the node's default)` : "the node's default");
+    return shown(settings.get(key)) ?? (common ? `${common} (the node's default)` : unknown);
   };
   return { "Retention by age": limit("retention_age"), "Retention by size": limit("retention_bytes") };
 }

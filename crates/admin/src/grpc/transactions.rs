@@ -18,6 +18,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response};
 
+/// Stands for a group whose name the client may not see.
+const HIDDEN_GROUP: &str = "(hidden)";
+
 #[derive(Debug, Clone)]
 pub struct TransactionsService {
     transactions: Arc<dyn TransactionsApi>,
@@ -61,9 +64,7 @@ impl pb::transactions_server::Transactions for TransactionsService {
         // A client looks up a transaction before aborting it, so permission to abort also allows a lookup by id.
         let may_abort = id.is_some() && auth.may(Action::Admin, ANYONE);
         let scope = scope(&auth, coordinator.is_some())?;
-        let sees_all = scope == CoordinatorQueryScope::Here
-            || may_abort
-            || auth.permits(&[Action::Describe], ANYONE).map_err(Refusal::from)?;
+        let sees_all = scope == CoordinatorQueryScope::Here || may_abort;
         if let Some(id) = id.as_ref().filter(|_| !sees_all) {
             auth.check_named(Action::Describe, Named::Transaction, id).map_err(Refusal::from)?;
         }
@@ -99,6 +100,12 @@ impl pb::transactions_server::Transactions for TransactionsService {
             for at in transactions.iter_mut().flat_map(|it| &mut it.partitions) {
                 if !at.topic.is_empty() && !auth.may_see_topic(&at.topic).map_err(Refusal::from)? {
                     at.topic = hidden_name(TopicId(at.topic_id));
+                }
+            }
+            for group in transactions.iter_mut().flat_map(|it| &mut it.groups) {
+                let sees = auth.permits_named(Action::Describe, Named::Group, group);
+                if !sees.map_err(Refusal::from)? {
+                    HIDDEN_GROUP.clone_into(group);
                 }
             }
         }

@@ -31,7 +31,6 @@ pub enum GroupDiagnosisKind {
     NoLeader,
     /// The group's next records are in the object store, which is failing.
     StoreFailing,
-    KeepsRebalancing,
     NoMembers,
     /// A record of a share group is redelivered repeatedly.
     ComesBack,
@@ -45,6 +44,8 @@ pub enum GroupDiagnosisKind {
     Unassigned,
     /// Records arrive faster than they are read.
     FallingBehind,
+    /// This comes after the diagnoses of lag, since two rolling deploys in a row also cause it.
+    KeepsRebalancing,
     Rebalancing,
     /// A backlog neither grows nor shrinks.
     Behind,

@@ -276,15 +276,21 @@ impl TopicKeys {
         let left = || self.retry_timeout.saturating_sub(cluster.now().saturating_sub(since));
         let mut failures = 0;
         let mut first_rejection = None;
+        let mut last_error = None;
         loop {
             let error = match cluster.destination_of(target).await {
                 Ok(to) => {
                     let address = to.client.address().to_owned();
-                    let response =
-                        tokio::time::timeout(limits.attempt_timeout.min(left()), call(to)).await;
-                    match response.unwrap_or_else(|_| Err(unresponsive_node_error(&address))) {
-                        Ok(response) => return Ok(response),
-                        Err(error) => error,
+                    let time = limits.attempt_timeout.min(left());
+                    match (tokio::time::timeout(time, call(to)).await, last_error.take()) {
+                        (Ok(Ok(response)), _) => return Ok(response),
+                        (Ok(Err(error)), _) => error,
+                        // The call's time has run out, so this node is not to blame.
+                        (Err(_), Some(error)) if time < limits.attempt_timeout => {
+                            *is_unknown = true;
+                            return Err(error);
+                        }
+                        (Err(_), _) => unresponsive_node_error(&address),
                     }
                 }
                 Err(error) => error,
@@ -314,6 +320,7 @@ impl TopicKeys {
             if pause >= left() {
                 return Err(error);
             }
+            last_error = Some(error);
             tokio::time::sleep(pause).await;
             failures += 1;
         }

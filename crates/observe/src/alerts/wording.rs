@@ -58,13 +58,18 @@ impl Alert {
         match &self.worst.cause {
             Cause::SlowDisk => "check the disk of this node: iostat -x 1".into(),
             Cause::LaggingFollower(_) => {
-                format!("duramen node list; at {}: duramen explain node", self.follower())
+                format!(
+                    "duramen node list; if {} is up, run there: duramen explain node",
+                    self.follower()
+                )
             }
             Cause::Flood(_) => {
                 "check the client, or limit it with `duramen quota set` or quota.bytes_per_second"
                     .into()
             }
-            Cause::Restarts(_) => "duramen crash list".into(),
+            Cause::Restarts(_) => {
+                "duramen crash list; a restart on request leaves no report".into()
+            }
             Cause::Errors(_) => format!("duramen explain partition {}", self.partition()),
         }
     }

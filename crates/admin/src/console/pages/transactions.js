@@ -60,6 +60,7 @@ function abort(one) {
 /** @param {Transaction} one */
 const actions = (one) =>
   one.state === "open" &&
+  !lacks("admin") &&
   h(
     "div.row",
     {},
@@ -96,7 +97,7 @@ export const transactions = () => async () => {
         filterBox("Filter transactions"),
         toggle("Show finished", "all"),
       ),
-      warnings(listed.more ? [`Only the first ${count(oldestFirst.length)} ids are listed.`] : []),
+      warnings(listed.more ? ["The cluster has more ids than one list can hold, so some may be missing."] : []),
       card(
         "",
         list,

@@ -18,15 +18,21 @@ const ELECTION_WAIT_MAX: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl AdminService {
-    /// Rejects `changes` if they name a plugin that this node does not declare, and the topic would then take no records.
+    /// Rejects `changes` if they make the topic depend on a plugin that this node does not declare, since it would then
+    /// take no records.
     pub(super) fn check_plugins(
         &self,
         changes: &TopicSettings,
         present: Option<&Topic>,
     ) -> Result<(), Refusal> {
         let key = "plugin_unavailable";
-        let handling = changes.0.get(key).or_else(|| present?.settings.0.get(key));
-        let named = changes.0.get("plugins").into_iter().flat_map(|names| names.split(','));
+        if !changes.0.contains_key(key) && !changes.0.contains_key("plugins") {
+            return Ok(());
+        }
+        let before = present.map(|topic| topic.settings.clone()).unwrap_or_default();
+        let after = before.changed(changes, self.view.control.catalogue().protocol);
+        let handling = after.0.get(key);
+        let named = after.0.get("plugins").into_iter().flat_map(|names| names.split(','));
         let missing = named.map(str::trim).find(|it| !it.is_empty() && !self.plugins.contains(*it));
         match missing {
             Some(name) if handling.is_none_or(|it| it != "skip") => Err(Refusal::invalid(format!(
