@@ -131,7 +131,7 @@ fn messages(queue: &str, count: u64, size: u32) -> pb::EnqueueRequest {
 fn dequeue_request(queue: &str, limit: u32, wait_ms: u64) -> pb::DequeueRequest {
     let namespace = NAMESPACE.into();
     let queue = queue.into();
-    pb::DequeueRequest { namespace, queue, limit, wait_ms, lease_ms: 0 }
+    pb::DequeueRequest { namespace, queue, limit, wait_ms, lease_ms: 0, ..Default::default() }
 }
 
 /// Acknowledges messages, and checks that each was still leased.

@@ -56,7 +56,14 @@ fn enqueue(namespace: &str, payloads: impl IntoIterator<Item = Vec<u8>>) -> pb::
 fn dequeue(limit: u32) -> pb::DequeueRequest {
     let namespace = "work".into();
     let queue = "q".into();
-    pb::DequeueRequest { namespace, queue, limit, wait_ms: 0, lease_ms: 600_000 }
+    pb::DequeueRequest {
+        namespace,
+        queue,
+        limit,
+        wait_ms: 0,
+        lease_ms: 600_000,
+        ..Default::default()
+    }
 }
 
 impl Site {

@@ -58,7 +58,14 @@ impl Work {
     async fn lease(&mut self, limit: u32, lease_ms: u64) -> Vec<String> {
         let namespace = "work".into();
         let queue = "q".into();
-        let request = pb::DequeueRequest { namespace, queue, limit, wait_ms: 30_000, lease_ms };
+        let request = pb::DequeueRequest {
+            namespace,
+            queue,
+            limit,
+            wait_ms: 30_000,
+            lease_ms,
+            ..Default::default()
+        };
         let taken =
             until_ok_async("dequeue", async || match self.0.dequeue(request.clone()).await {
                 Ok(taken) if !taken.messages.is_empty() => Ok(taken),
@@ -159,6 +166,25 @@ async fn a_worker_that_settles_after_each_dequeue_gets_all_fairness_keys_of_all_
         work.finish(&taken, None).await;
     }
     assert_eq!(served.len(), 4, "{served:?}");
+}
+
+#[tokio::test]
+async fn a_small_tenant_on_one_shard_gets_half_of_the_deliveries() {
+    let (_directory, _node, mut work) = Work::start(6).await;
+    let of = |tenant: &str, key: &str| pb::QueueMessage {
+        fairness_key: tenant.into(),
+        ..message(0, key)
+    };
+    work.add((0..300).map(|number| of("large", &number.to_string())).collect()).await;
+    let keys = (300..).map(|number: u32| number.to_string());
+    let keys = keys.filter(|key| duramen_client::partition_of_key(key.as_bytes(), 6) == 0);
+    let mut small = work.add(keys.take(20).map(|key| of("small", &key)).collect()).await;
+    // One more round than needed, because a busy shard may be skipped.
+    for _ in 0..5 {
+        let taken = work.take(10).await;
+        small.retain(|id| !taken.contains(id));
+    }
+    assert_eq!(small, [""; 0]);
 }
 
 #[tokio::test]

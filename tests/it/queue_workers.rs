@@ -46,7 +46,14 @@ fn waiting(client: &mut QueueClient<Channel>) -> Option<usize> {
 fn dequeue(mut client: QueueClient<Channel>) -> JoinHandle<bool> {
     let namespace = "work".into();
     let queue = "q".into();
-    let request = pb::DequeueRequest { namespace, queue, limit: 1, wait_ms: 600_000, lease_ms: 0 };
+    let request = pb::DequeueRequest {
+        namespace,
+        queue,
+        limit: 1,
+        wait_ms: 600_000,
+        lease_ms: 0,
+        ..Default::default()
+    };
     runtime().spawn(async move {
         client.dequeue(request).await.is_ok_and(|answer| !answer.get_ref().messages.is_empty())
     })

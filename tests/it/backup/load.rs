@@ -112,8 +112,14 @@ fn work_off(cluster: &ClusterClient) -> Result<(), ClientError> {
     let mut queue = block_on(cluster.any())?.queue();
     let namespace = "jobs".into();
     let name = "q".into();
-    let request =
-        pb::DequeueRequest { namespace, queue: name, limit: 50, wait_ms: 0, lease_ms: 1_000 };
+    let request = pb::DequeueRequest {
+        namespace,
+        queue: name,
+        limit: 50,
+        wait_ms: 0,
+        lease_ms: 1_000,
+        ..Default::default()
+    };
     for job in block_on(queue.dequeue(request))?.messages {
         let value = job.message.map(|message| message.payload);
         let done = pb::SettledMessage {

@@ -142,6 +142,7 @@ impl<'a> Probes<'a> {
                 limit: 1,
                 wait_ms: 0,
                 lease_ms: 500,
+                ..Default::default()
             };
             let leased = queue.dequeue(request).await.map_err(|error| error.to_string())?;
             if leased.messages.is_empty() { Err("no job is ready".into()) } else { Ok(()) }

@@ -62,6 +62,7 @@ async fn dequeue(queue: &Queue, name: &str) -> Vec<String> {
         limit: 10,
         wait_ms: 2000,
         lease_ms: HOUR_MS,
+        ..Default::default()
     };
     let response = queue.clone().dequeue(request).await.unwrap();
     response.messages.into_iter().map(|job| job.id).collect()

@@ -235,6 +235,8 @@ pub struct LeaseMessagesRequest {
     pub wait: Duration,
     /// The time for which the messages are hidden from other workers.
     pub lease: Duration,
+    /// The lane from which to take each message. Without one, or if it is empty, the lane whose turn it is delivers.
+    pub lanes: Vec<u32>,
 }
 
 /// A request for a [`PeekReadyMessagesResponse`].
@@ -255,9 +257,11 @@ pub struct PeekReadyMessagesRequest {
 pub struct PeekReadyMessagesResponse {
     /// The rank of each message. Lower ranks are delivered first.
     pub ranks: Vec<i64>,
-    /// The fairness key of the ready messages, if they all have the same one. `None` means that the shard alternates
-    /// between several keys, so `ranks` does not predict the delivery order.
+    /// The fairness key of the ready messages, if they all have the same one.
     pub fairness_key: Option<String>,
+    /// If they have several keys, the lane and the key's hash for each rank. If the keys are too many to list, this is
+    /// empty too, and `ranks` does not predict the delivery order.
+    pub lanes: Vec<(u32, u32)>,
 }
 
 /// A leased message.

@@ -231,6 +231,7 @@ impl QueueLeaseClient {
             limit: self.concurrency - working as u32,
             wait_ms: LONG_POLL_TIME.as_millis() as u64,
             lease_ms: self.lease.as_millis() as u64,
+            ..Default::default()
         };
         let dequeue = |client: Client| {
             let request = request.clone();

@@ -225,7 +225,8 @@ fn dequeue(args: DequeueArgs) -> Result<(), Failure> {
         let queue = queue.clone();
         let wait_ms = millis(at_once);
         let lease_ms = millis(lease);
-        let request = pb::DequeueRequest { namespace, queue, limit, wait_ms, lease_ms };
+        let request =
+            pb::DequeueRequest { namespace, queue, limit, wait_ms, lease_ms, ..Default::default() };
         let response =
             send_idempotent(&common, async |queue| queue.dequeue(request.clone()).await)?;
         if !response.messages.is_empty() || left.is_zero() {

@@ -106,7 +106,8 @@ impl QueueRouter {
                 };
             }
             let lease = |shard, limit| -> BoxFuture<'_, DequeueResult> {
-                let request = pb::DequeueRequest { limit, wait_ms: 0, ..request.clone() };
+                let lanes = order.lanes(shard);
+                let request = pb::DequeueRequest { limit, wait_ms: 0, lanes, ..request.clone() };
                 Box::pin(self.dequeue_at(&scope, shard, request))
             };
             let mut messages = gather(&scope, &order, &lease).await?;

@@ -266,6 +266,9 @@ impl QueueRouter {
         let mut scope = self.find(&request.namespace, Action::Consume, client).await?;
         self.quotas.admit_read(client.permissions.client())?;
         time("lease", request.lease_ms)?;
+        if !request.lanes.is_empty() && scope.forwarded_to.is_none() {
+            return Err(Refusal::invalid("only a node may choose lanes: leave that field empty"));
+        }
         let until = self.clock.monotonic() + self.capped_wait(request.wait_ms);
         let mut messages = Vec::new();
         if let Some(shard) = scope.only_shard() {

@@ -96,7 +96,7 @@ impl QueueRouter {
             (
                 ShardDeliveryOrder::of(
                     &offers,
-                    merge_state.random_shard(offers.len()),
+                    |count| merge_state.random_shard(count),
                     limit(requested_count),
                 ),
                 away,

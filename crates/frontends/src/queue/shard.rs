@@ -124,7 +124,8 @@ impl QueueRouter {
         };
         let limit = limit(request.limit);
         let wait = self.capped_wait(request.wait_ms);
-        let dequeue = LeaseMessagesRequest { queue: request.queue, limit, wait, lease };
+        let dequeue =
+            LeaseMessagesRequest { queue: request.queue, limit, wait, lease, lanes: request.lanes };
         let deliveries = tokio::select! {
             deliveries = self.queue.dequeue(&scope.namespace, shard, dequeue) => deliveries?,
             () = self.drain.clone().begun(), if !wait.is_zero() => Vec::new(),
@@ -171,11 +172,12 @@ impl QueueRouter {
             wait,
             workers: request.workers as usize,
         };
-        let PeekReadyMessagesResponse { ranks, fairness_key } = tokio::select! {
+        let PeekReadyMessagesResponse { ranks, fairness_key, lanes } = tokio::select! {
             offer = self.queue.preview_deliveries(&scope.namespace, shard, preview) => offer?,
             () = self.drain.clone().begun() => return Err(Refusal::draining()),
         };
-        Ok(pb::ShardOffer { ranks, fairness_key })
+        let (lanes, key_hashes) = lanes.into_iter().unzip();
+        Ok(pb::ShardOffer { ranks, fairness_key, lanes, key_hashes })
     }
 
     /// Settles messages on one queue shard. If another node leads the shard, `to_wire_messages` is called to get the same

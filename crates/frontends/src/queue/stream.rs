@@ -47,8 +47,14 @@ impl QueueRouter {
     ) -> Result<(), Status> {
         let Some(first) = requests.message().await? else { return Ok(()) };
         let pb::DequeueStreamRequest { namespace, queue, lease_ms, mut credit } = first;
-        let request =
-            pb::DequeueRequest { namespace, queue, lease_ms, limit: 0, wait_ms: u64::MAX };
+        let request = pb::DequeueRequest {
+            namespace,
+            queue,
+            lease_ms,
+            limit: 0,
+            wait_ms: u64::MAX,
+            ..Default::default()
+        };
         let mut watching = client.clone();
         let mut is_open = true;
         self.find(&request.namespace, Action::Consume, &mut watching).await?;

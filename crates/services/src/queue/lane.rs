@@ -63,13 +63,12 @@ pub(super) struct FairnessKeyRoundRobin {
 }
 
 impl FairnessKeyRoundRobin {
-    /// Finds the first lane at or after `position` in the round-robin order, and returns its position and lane index.
-    pub fn first_from(&self, position: u64) -> Option<(u64, u32)> {
-        self.lanes.range(position..).next().map(|(position, lane)| (*position, *lane))
-    }
-
     pub fn first(&self) -> Option<u32> {
         self.lanes.first_key_value().map(|(_, lane)| *lane)
+    }
+
+    pub fn len(&self) -> usize {
+        self.lanes.len()
     }
 
     pub fn iter(&self) -> impl Iterator<Item = u32> {

@@ -200,12 +200,13 @@ impl QueueShard {
         &mut self,
         queue: &str,
         limit: usize,
+        lanes: &[u32],
         lease: Duration,
         now: i64,
         step: &mut StateChangesAndResponses<QueueShardResponse>,
     ) -> Vec<MessageLeasedFromShard> {
         let until = after(now, lease);
-        let indexes = self.messages.lease(queue, limit, now, until);
+        let indexes = self.messages.lease(queue, limit, lanes, now, until);
         let leased: Vec<MessageLeasedFromShard> = indexes
             .into_iter()
             .map(|at| {
@@ -232,7 +233,7 @@ impl QueueShard {
     ) {
         while let Some(poll) = self.polls.first(queue) {
             let (limit, lease) = poll.parameters;
-            let leased = self.lease(queue, limit, lease, now, step);
+            let leased = self.lease(queue, limit, &[], lease, now, step);
             if leased.is_empty() {
                 return;
             }
@@ -446,8 +447,14 @@ impl ServiceStateMachine for QueueShard {
                 }
                 QueueShardResponse::Previewed(offer)
             }
-            QueueShardRequest::Dequeue(LeaseMessagesRequest { queue, limit, wait, lease }) => {
-                let leased = self.lease(&queue, limit, lease, now, &mut step);
+            QueueShardRequest::Dequeue(LeaseMessagesRequest {
+                queue,
+                limit,
+                wait,
+                lease,
+                lanes,
+            }) => {
+                let leased = self.lease(&queue, limit, &lanes, lease, now, &mut step);
                 if leased.is_empty() && !wait.is_zero() {
                     let until = moment.monotonic + wait;
                     self.polls.add(&queue, LongPoll { ticket, parameters: (limit, lease), until });

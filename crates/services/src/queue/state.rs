@@ -21,7 +21,6 @@ use std::collections::HashMap;
 use std::collections::{BTreeSet, VecDeque};
 use std::hash::BuildHasher;
 use std::hash::RandomState;
-use std::iter::from_fn;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -96,6 +95,9 @@ impl InMemoryMessageState {
         }
     }
 }
+
+/// The maximum number of fairness keys that an offer lists beyond its limit.
+const OFFERED_LANES_MAX: usize = 256;
 
 /// A named queue within a shard, with its fairness lanes and its message counts by state.
 #[derive(Debug)]
@@ -288,14 +290,27 @@ impl QueueShardMessages {
     }
 
     /// Leases as many of a queue's next messages as fit into a response. Each lease expires a microsecond after the
-    /// previous one, so that the messages keep their order if they are redelivered.
-    pub fn lease(&mut self, queue: &str, limit: usize, now: i64, until: i64) -> Vec<u32> {
+    /// previous one, so that the messages keep their order if they are redelivered. The lanes in `chosen` deliver
+    /// first, one message each, and the others then take turns.
+    pub fn lease(
+        &mut self,
+        queue: &str,
+        limit: usize,
+        chosen: &[u32],
+        now: i64,
+        until: i64,
+    ) -> Vec<u32> {
         let Some(queue) = self.by_name.get(queue).copied() else { return Vec::new() };
         let mut leased = Vec::new();
         let mut bytes = 0;
+        let mut chosen = chosen.iter().copied();
         while leased.len() < limit {
             let turns = &mut self.queues[queue as usize].round_robin;
-            let Some(number) = turns.first() else { break };
+            // A chosen lane may have been deleted since the offer, and its number reused.
+            let is_ours = |number: &u32| {
+                self.lanes.get(*number as usize).is_some_and(|lane| lane.queue == queue)
+            };
+            let Some(number) = chosen.find(is_ours).or_else(|| turns.first()) else { break };
             let lane = &mut self.lanes[number as usize];
             let Some(next) = lane.pop(number, &self.messages, now) else {
                 turns.remove(lane);
@@ -315,56 +330,74 @@ impl QueueShardMessages {
         leased
     }
 
-    /// Returns the messages that [`QueueShardMessages::lease`] would take, without advancing the lanes' round-robin order.
-    pub fn peek(&mut self, queue: &str, limit: usize, now: i64) -> Vec<u32> {
-        let Some(queue) = self.by_name.get(queue) else { return Vec::new() };
-        let mut turns = self.queues[*queue as usize].round_robin.iter();
-        let mut again = VecDeque::new();
-        let mut taken = Vec::new();
+    /// Returns the lanes and heap entries of a queue's next messages, for as long as `wants_more` accepts the number of
+    /// messages so far and their size. Does not advance the round-robin order, but drops the empty lanes that it meets.
+    fn upcoming(
+        &mut self,
+        queue: u32,
+        now: i64,
+        wants_more: impl Fn(usize, usize) -> bool,
+    ) -> Vec<(u32, ReadyMessageHeapEntry)> {
+        let round_robin = &mut self.queues[queue as usize].round_robin;
+        let mut turns = round_robin.iter();
+        let (mut again, mut taken, mut empty) = (VecDeque::new(), Vec::new(), Vec::new());
         let mut bytes = 0;
-        while taken.len() < limit && bytes <= ANSWER_BYTES_MAX {
-            let Some(number) = turns.next().or_else(|| again.pop_front()) else { break };
+        while wants_more(taken.len(), bytes) {
+            let first_turn = turns.next();
+            let Some(number) = first_turn.or_else(|| again.pop_front()) else { break };
             if let Some(next) = self.lanes[number as usize].pop(number, &self.messages, now) {
                 bytes += self.messages[next.at as usize].size.bytes();
                 bytes += self.failures.response_bytes(next.at);
                 taken.push((number, next));
                 again.push_back(number);
+            } else {
+                empty.extend(first_turn);
             }
+        }
+        drop(turns);
+        for number in empty {
+            round_robin.remove(&mut self.lanes[number as usize]);
         }
         for (number, next) in &taken {
             self.lanes[*number as usize].ready.push(Reverse(*next));
         }
-        if bytes > ANSWER_BYTES_MAX && taken.len() > 1 {
+        taken
+    }
+
+    /// Returns the messages that [`QueueShardMessages::lease`] would take, without advancing the lanes' round-robin order.
+    pub fn peek(&mut self, queue: &str, limit: usize, now: i64) -> Vec<u32> {
+        let Some(queue) = self.by_name.get(queue).copied() else { return Vec::new() };
+        let next =
+            self.upcoming(queue, now, |count, bytes| count < limit && bytes <= ANSWER_BYTES_MAX);
+        let mut taken: Vec<_> = next.into_iter().map(|(_, next)| next.at).collect();
+        let size =
+            |at: &u32| self.messages[*at as usize].size.bytes() + self.failures.response_bytes(*at);
+        if taken.len() > 1 && taken.iter().map(size).sum::<usize>() > ANSWER_BYTES_MAX {
             taken.pop();
         }
-        taken.into_iter().map(|(_, next)| next.at).collect()
+        taken
     }
 
     /// Returns what a queue would deliver next, without advancing the lanes' round-robin order.
     pub fn offer(&mut self, queue: &str, limit: usize, now: i64) -> PeekReadyMessagesResponse {
         let mut offer = PeekReadyMessagesResponse::default();
-        let Some(queue) = self.by_name.get(queue) else { return offer };
-        let queue = &mut self.queues[*queue as usize];
-        let mut from = 0;
-        while let Some((position, number)) = queue.round_robin.first_from(from) {
-            from = position + 1;
-            let lane = &mut self.lanes[number as usize];
-            let next: Vec<_> =
-                from_fn(|| lane.pop(number, &self.messages, now)).take(limit.max(1)).collect();
-            lane.ready.extend(next.iter().copied().map(Reverse));
-            if next.is_empty() {
-                queue.round_robin.remove(lane);
-            } else if offer.ranks.is_empty() {
-                offer.ranks = next.iter().map(|next| next.rank).collect();
-                offer.fairness_key = Some(lane.key.to_string());
-            } else {
-                let ready = queue.counts[State::Ready as usize];
-                return PeekReadyMessagesResponse {
-                    ranks: vec![0; ready.min(limit)],
-                    fairness_key: None,
-                };
+        let Some(queue) = self.by_name.get(queue).copied() else { return offer };
+        let lanes = |this: &Self| this.queues[queue as usize].round_robin.len();
+        let wanted = if lanes(self) > OFFERED_LANES_MAX { limit } else { limit.max(lanes(self)) };
+        let mut next = self.upcoming(queue, now, |count, _| count < wanted.max(1));
+        match next.first() {
+            None => {}
+            Some((lane, _)) if lanes(self) == 1 => {
+                offer.fairness_key = Some(self.lanes[*lane as usize].key.to_string());
+                next.truncate(limit.max(1));
             }
+            Some(_) if wanted >= lanes(self) => {
+                let hash = |lane: u32| crc32c::crc32c(self.lanes[lane as usize].key.as_bytes());
+                offer.lanes = next.iter().map(|(lane, _)| (*lane, hash(*lane))).collect();
+            }
+            Some(_) => {}
         }
+        offer.ranks = next.iter().map(|(_, next)| next.rank).collect();
         offer
     }
 

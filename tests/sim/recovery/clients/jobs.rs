@@ -113,6 +113,7 @@ impl Jobs {
             limit: DEQUEUE_LIMIT,
             wait_ms: 0,
             lease_ms: LEASE_MS,
+            ..Default::default()
         };
         let leased = client.send(async |mut queue| queue.dequeue(request).await).await?;
         for job in leased.messages {

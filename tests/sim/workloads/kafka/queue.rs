@@ -42,8 +42,14 @@ pub async fn ask(client: &mut Queue, request: &Request) -> Outcome {
             Ok(Answer::Enqueued { id: job.id, existed: job.existed })
         }
         Request::Dequeue { queue, limit } => {
-            let request =
-                pb::DequeueRequest { namespace, queue, limit, wait_ms: 0, lease_ms: LEASE_MS };
+            let request = pb::DequeueRequest {
+                namespace,
+                queue,
+                limit,
+                wait_ms: 0,
+                lease_ms: LEASE_MS,
+                ..Default::default()
+            };
             Ok(ids(client.dequeue(request).await?))
         }
         Request::Peek { queue } => {

@@ -194,7 +194,14 @@ impl<'a, 'c> Episode<'a, 'c> {
                 return client.peek_queue(pb::PeekQueueRequest { namespace, queue, limit }).await;
             }
             client
-                .dequeue(pb::DequeueRequest { namespace, queue, limit, lease_ms, wait_ms: 0 })
+                .dequeue(pb::DequeueRequest {
+                    namespace,
+                    queue,
+                    limit,
+                    lease_ms,
+                    wait_ms: 0,
+                    ..Default::default()
+                })
                 .await
         };
         let (pb::DequeueResponse { messages }, at) = self.send(call).await?;

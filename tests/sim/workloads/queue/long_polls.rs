@@ -71,6 +71,7 @@ async fn poll_during<T>(
         limit: 1,
         wait_ms: WAIT_MS,
         lease_ms: LEASE_MS,
+        ..Default::default()
     };
     let later = async {
         sleep(Duration::from_millis(SHORT_MS)).await;

@@ -125,6 +125,7 @@ async fn poll(mut queue: Queue) -> DequeueResult {
         limit: JOBS_PER_DEQUEUE,
         wait_ms: WAIT.as_millis() as u64,
         lease_ms: LEASE_MS,
+        ..Default::default()
     };
     Ok(queue.dequeue(request).await?.messages)
 }

@@ -135,7 +135,13 @@ impl QueueShardRun {
         let limit = pick(&mut self.chance, &[1, 2, 3]);
         let lease_ms = pick(&mut self.chance, &TIMERS_MS);
         let lease = Duration::from_millis(lease_ms);
-        let request = LeaseMessagesRequest { queue: queue_name(is_dead), limit, wait: WAIT, lease };
+        let request = LeaseMessagesRequest {
+            queue: queue_name(is_dead),
+            limit,
+            wait: WAIT,
+            lease,
+            lanes: Vec::new(),
+        };
         let ticket = self.driver.send(Request::Dequeue(request));
         if self.count(is_dead, Job::is_ready) == 0 {
             self.change();

@@ -6252,6 +6252,9 @@ pub struct DequeueRequest {
     /// How long the messages are hidden from other workers. 0 means 30 seconds.
     #[prost(uint64, tag = "5")]
     pub lease_ms: u64,
+    /// For a node that merges shards: the lane of each message to take, from the shard's offer. Clients leave it empty.
+    #[prost(uint32, repeated, tag = "6")]
+    pub lanes: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DequeueStreamRequest {
@@ -6523,10 +6526,15 @@ pub struct ShardOffer {
     /// One for each message; lower numbers are delivered first.
     #[prost(sint64, repeated, tag = "1")]
     pub ranks: ::prost::alloc::vec::Vec<i64>,
-    /// The fairness key that all ready messages share. If they have different keys, it is not set and the ranks are
-    /// meaningless.
+    /// The fairness key that all ready messages share. If neither this nor `lanes` is set, the ranks are meaningless.
     #[prost(string, optional, tag = "2")]
     pub fairness_key: ::core::option::Option<::prost::alloc::string::String>,
+    /// If the ready messages have a few different keys: for each rank, the shard's number for its key, and the key's
+    /// CRC-32C. Every key appears, even beyond the limit.
+    #[prost(uint32, repeated, tag = "3")]
+    pub lanes: ::prost::alloc::vec::Vec<u32>,
+    #[prost(fixed32, repeated, tag = "4")]
+    pub key_hashes: ::prost::alloc::vec::Vec<u32>,
 }
 /// Generated client implementations.
 pub mod queue_client {
@@ -8600,7 +8608,7 @@ pub struct RestoreState {
     /// The requested topics that exist, whether hidden or not.
     #[prost(message, repeated, tag = "2")]
     pub topics: ::prost::alloc::vec::Vec<RestoringTopic>,
-    /// The node's `log.retention_age`, if it has one.
+    /// The node's `log.retention_age`, or 0 if it has none. Nodes of 0.5.0 do not send it.
     #[prost(uint64, optional, tag = "3")]
     pub retention_age_ms: ::core::option::Option<u64>,
 }

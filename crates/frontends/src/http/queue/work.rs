@@ -34,6 +34,7 @@ pub async fn dequeue(
         limit: args.limit.unwrap_or(LIMIT_DEFAULT),
         wait_ms: millis(Some(args.timeout_seconds.unwrap_or(WAIT_DEFAULT)))?,
         lease_ms: millis(args.lease_seconds)?,
+        ..Default::default()
     };
     let messages = route.dequeue(request, &mut client).await?.messages;
     let status = if messages.is_empty() { StatusCode::NOT_FOUND } else { StatusCode::OK };

@@ -28,13 +28,10 @@ fn an_offer_waits_for_a_message_and_changes_nothing() {
     let QueueShardResponse::Previewed(offer) = &world.responses[&long] else { panic!("no offer") };
     assert_eq!((offer.ranks.len(), offer.fairness_key.as_deref()), (2, Some("a")));
     world.add(of("b"));
-    assert_eq!(
-        world.ask(look(0)),
-        QueueShardResponse::Previewed(PeekReadyMessagesResponse {
-            ranks: vec![0; 3],
-            fairness_key: None
-        })
-    );
+    let QueueShardResponse::Previewed(offer) = world.ask(look(0)) else { panic!("no offer") };
+    let hashes: Vec<_> = offer.lanes.iter().map(|(_, hash)| *hash).collect();
+    assert_eq!(hashes, [b"a", b"b", b"a"].map(|key| crc32c::crc32c(key)));
+    assert_eq!((offer.ranks.len(), offer.fairness_key), (3, None));
     assert_eq!(world.work("q", 10), ["a", "b", "a"]);
 }
 

@@ -197,6 +197,7 @@ pub fn dequeue(queue: &str, limit: usize, wait: Duration) -> QueueShardRequest {
         limit,
         wait,
         lease: LEASE_DEFAULT,
+        lanes: Vec::new(),
     })
 }
 
