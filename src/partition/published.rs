@@ -389,7 +389,9 @@ impl Published {
 
     pub(crate) fn publish_log_view(&self, view: Arc<LogView>) {
         self.damage.share(view.damage());
-        self.view.store(Some(view));
+        if self.view.swap(Some(view)).is_none() {
+            self.high_watermark.send_modify(|_| {});
+        }
         self.state_changes.notify_waiters();
         self.readers.changed();
     }
@@ -447,6 +449,8 @@ impl Published {
         });
         if !self.is_bounded() {
             self.has_high_watermark.store(true, Ordering::Release);
+            // Wake the readers that wait for the recovery, even if the partition is empty.
+            self.high_watermark.send_modify(|_| {});
             self.state_changes.notify_waiters();
         }
         if has_moved {

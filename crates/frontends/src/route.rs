@@ -292,6 +292,15 @@ fn request(
     }
 }
 
+/// Waits briefly until a replica that has just started can be read. This is for proglog's clients, which do not retry.
+pub(crate) async fn wait_for_recovery(partition: &Partition) {
+    const WAIT_MAX: Duration = Duration::from_secs(5);
+    let mut changes = partition.watch();
+    let recovered =
+        async { while partition.readable().is_err() && changes.changed().await.is_ok() {} };
+    let _ = tokio::time::timeout(WAIT_MAX, recovered).await;
+}
+
 /// Waits up to `time` until the local replica can serve a linearizable read. Every record that was acknowledged before
 /// this call must by then be readable, or belong to an aborted transaction.
 ///

@@ -6,9 +6,10 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use bytes::Bytes;
 use duramen::testing::until_async;
-use duramen_api::partition::ProduceError;
+use duramen_api::partition::{ProduceError, ReadError};
 use duramen_client::wire::pb::log::v1 as pb;
 use prost::Message;
+use std::time::Duration;
 use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
@@ -30,6 +31,17 @@ async fn produced_records_get_offsets_from_0_and_are_consumed_by_them() {
     let record = consumed.record.unwrap();
     assert_eq!((&record.value[..], record.offset), (&b"second"[..], 1));
     assert_eq!((record.term, record.r#type), (0, 0));
+}
+
+#[tokio::test]
+async fn a_read_waits_for_a_log_that_is_being_recovered() {
+    let server = Server::start().await;
+    let mut client = server.proglog().await;
+    client.produce(request("stored")).await.unwrap();
+    server.partition.is_unreadable(ReadError::unavailable("recovering".into(), Duration::ZERO));
+    let consuming = client.consume(pb::ConsumeRequest { offset: 0 });
+    let (consumed, ()) = tokio::join!(consuming, server.partition.recover_for_a_reader());
+    assert_eq!(consumed.unwrap().into_inner().record.unwrap().value, "stored");
 }
 
 #[tokio::test]

@@ -447,6 +447,18 @@ async fn consumers_are_checked_against_the_leader_epoch_that_they_know() {
 }
 
 #[tokio::test]
+async fn a_connection_that_was_never_served_ends_with_a_reset() {
+    let server = Server::start();
+    let (mut new, mut served) = (server.client().await, server.client().await);
+    new.ask(3, &ApiVersionsRequest::default()).await;
+    served.ask(11, &fetch(0, 0)).await;
+    server.drain.begin();
+    let error = new.0.read(&mut [0]).await.unwrap_err();
+    assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
+    assert_eq!(served.0.read(&mut [0]).await.unwrap(), 0);
+}
+
+#[tokio::test]
 async fn consumers_start_over_only_if_their_offset_is_outside_the_written_log() {
     let server = Server::start();
     let mut client = server.client().await;

@@ -151,6 +151,29 @@ async fn delete_before(client: &mut Client, version: i16, offset: i64) -> Result
 }
 
 #[test]
+fn a_listed_offset_never_has_a_later_epoch_than_its_record() {
+    use kafka_protocol::messages::list_offsets_request::*;
+    let node = TestNode::start();
+    node.append("old").unwrap();
+    let old = node.log().leads().unwrap().0 as i32;
+    let node = node.stop().start();
+    node.append("new").unwrap();
+    let new = node.log().leads().unwrap().0 as i32;
+    assert!(old < new);
+    let mut client = block_on(Client::connect(node.kafka_addr()));
+    let (since_1970, earliest, latest) = (0, -2, -1);
+    let found = [since_1970, earliest, latest].map(|time| {
+        let partitions = vec![ListOffsetsPartition::default().with_timestamp(time)];
+        let topic = ListOffsetsTopic::default().with_name(TopicName("log".into()));
+        let request =
+            ListOffsetsRequest::default().with_topics(vec![topic.with_partitions(partitions)]);
+        let found = block_on(client.ask(5, &request)).topics.remove(0).partitions.remove(0);
+        (found.offset, found.leader_epoch)
+    });
+    assert_eq!(found, [(0, old), (0, -1), (2, new)]);
+}
+
+#[test]
 fn deleted_records_are_gone_for_every_reader_and_after_a_restart() {
     let node = TestNode::start();
     for value in 0..10 {

@@ -73,6 +73,14 @@ impl MemoryPartition {
         self.state.lock().unwrap().unreadable = Some(error);
     }
 
+    /// Makes the partition readable again, once a reader waits for that.
+    pub async fn recover_for_a_reader(&self) {
+        duramen::testing::until_async("a reader waits", async || self.end.receiver_count() > 0)
+            .await;
+        self.state.lock().unwrap().unreadable = None;
+        self.end.send_modify(|_| {});
+    }
+
     /// From now on acknowledgements wait for [`Self::release`].
     pub fn hold(&self) {
         self.state.lock().unwrap().held = Some(VecDeque::new());

@@ -47,9 +47,9 @@ impl GroupPartitionProgress {
         u64::try_from(self.committed_offset?).ok()
     }
 
-    /// Returns the distance from the committed offset to the end offset, as Kafka's tools show it.
+    /// Returns the number of retained records from the committed offset on, or `None` without such an offset.
     pub fn lag(&self) -> Option<u64> {
-        Some(self.extent?.end.0.saturating_sub(self.committed()?))
+        self.committed().and(self.unread())
     }
 
     /// Returns the offset of the first retained record that the group has not committed.

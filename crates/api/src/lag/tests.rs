@@ -215,6 +215,13 @@ fn a_partition_without_a_leader_is_not_fine_and_no_fault_of_its_member() {
 }
 
 #[test]
+fn deleted_records_are_no_lag() {
+    let mut world = SimulatedGroup::of(&[(Some(10), 1000), (None, 1000)]);
+    world.extent(0).start = Some(Offset(900));
+    assert_eq!([0, 1].map(|at| world.partitions[at].lag()), [Some(100), None]);
+}
+
+#[test]
 fn a_group_keeps_rebalancing_until_it_has_been_calm_for_a_while() {
     let mut world = SimulatedGroup::of(&[(Some(0), 0)]);
     for _ in 0..4 {

@@ -13,7 +13,7 @@ use crate::net::drain::GracefulShutdownSignal;
 use crate::net::response_memory::ResponseCharge;
 use crate::peers::connection_pool::is_forwarded;
 use crate::refusal::Refusal;
-use crate::route::{AppendPayload, PartitionRouter, RoutedAppendError};
+use crate::route::{AppendPayload, PartitionRouter, RoutedAppendError, wait_for_recovery};
 use duramen_api::partition::{Ack, Partition, PartitionApi, PendingAck, ProduceError, ReadError};
 use duramen_api::readers::ReaderWait;
 use duramen_client::wire::convert::{record_from_book, record_to_book};
@@ -42,8 +42,9 @@ pub struct LogV1Service {
 }
 
 impl LogV1Service {
-    fn readable(&self, client: &CallerAuthorizer) -> Result<Partition, Status> {
+    async fn readable(&self, client: &CallerAuthorizer) -> Result<Partition, Status> {
         let partition = self.route.readable(FIRST_TOPIC, 0, client).map_err(Refusal::from)?;
+        wait_for_recovery(&partition).await;
         partition.readable().map_err(status)?;
         Ok(partition)
     }
@@ -108,7 +109,7 @@ impl pb::log_server::Log for LogV1Service {
     ) -> GrpcResult<pb::ConsumeResponse> {
         let auth = CallerAuthorizer::of(request.extensions());
         auth.check(Action::Consume, FIRST_TOPIC).map_err(denial_to_rejection)?;
-        let partition = self.readable(&auth)?;
+        let partition = self.readable(&auth).await?;
         let message = ClientMessageSizeLimit::of(request.metadata())?;
         let offset = request.into_inner().offset;
         let read = partition.read_records(Offset(offset), 1, READ_AHEAD_BYTES).await;
@@ -129,7 +130,7 @@ impl pb::log_server::Log for LogV1Service {
     ) -> GrpcResult<Self::ConsumeStreamStream> {
         let mut permissions = CallerAuthorizer::of(request.extensions()).cached_permissions(false);
         permissions.check(Action::Consume, FIRST_TOPIC).map_err(denial_to_rejection)?;
-        let partition = self.readable(permissions.auth())?;
+        let partition = self.readable(permissions.auth()).await?;
         let client = request.extensions().get::<ConnectedClient>().cloned();
         let message = ClientMessageSizeLimit::of(request.metadata())?;
         let next = Offset(request.into_inner().offset);

@@ -7,7 +7,7 @@ use super::error::{HttpError, InvalidRequestReason, without_quotes};
 use super::request_metrics;
 use super::serve::HttpAppState;
 use crate::net::authenticator::CallerAuthorizer;
-use crate::route::{AppendPayload, RoutedAppendError, RoutedReadError};
+use crate::route::{AppendPayload, RoutedAppendError, RoutedReadError, wait_for_recovery};
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
@@ -148,6 +148,7 @@ async fn consume(
             text(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string())
         }
     })?;
+    wait_for_recovery(&partition).await;
     partition.readable().map_err(failed)?;
     let read = partition.read_records(Offset(offset), 1, READ_BYTES).await;
     let found = read.map_err(failed)?;

@@ -71,5 +71,7 @@ pub async fn serve_stream(
     let session = KafkaSession::new(app, here, here, auth);
     let slot = ConnectionActivityTracker::default();
     let waiting = VecDeque::new();
-    KafkaConnection { session, frames, slot, pending_responses: waiting }.run(drained).await
+    KafkaConnection { session, frames, slot, pending_responses: waiting, reset: Default::default() }
+        .run(drained)
+        .await
 }

@@ -33,10 +33,28 @@ const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 /// The special timestamp that requests the last offset in the object store.
 const LATEST_TIERED: i64 = -5;
-/// The timestamp and offset returned when no record matches.
-const NONE: (i64, i64) = (-1, -1);
+/// The result when no record matches.
+const NONE: FoundOffset = FoundOffset { timestamp: -1, offset: -1, epoch: -1 };
+/// The first version of `ListOffsets` whose response has a leader epoch.
+const EPOCH_SINCE: i16 = 4;
 /// The first version of `ListOffsets` whose clients know `OFFSET_NOT_AVAILABLE`.
 const NOT_AVAILABLE_SINCE: i16 = 5;
+
+/// The result of a lookup. As in Kafka's response, -1 stands for an unknown value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct FoundOffset {
+    timestamp: i64,
+    offset: i64,
+    /// The leader epoch of the record at `offset`. A later epoch must never be reported: librdkafka compares positions
+    /// by epoch first, and would commit none of the records that follow.
+    epoch: i32,
+}
+
+impl FoundOffset {
+    fn unread(offset: Offset) -> Self {
+        Self { offset: offset.0.cast_signed(), ..NONE }
+    }
+}
 
 pub async fn handle_list_offsets(
     session: &mut KafkaSession,
@@ -65,11 +83,11 @@ pub async fn handle_list_offsets(
             let response = ListOffsetsPartitionResponse::default().with_partition_index(index);
             partitions.push(match found {
                 Ok(NONE) => response,
-                Ok((timestamp, offset)) => response
+                Ok(FoundOffset { timestamp, offset, epoch }) => response
                     .with_error_code(OK)
                     .with_timestamp(timestamp)
                     .with_offset(offset)
-                    .with_leader_epoch(session.epoch(&topic.name, index)),
+                    .with_leader_epoch(if session.version < EPOCH_SINCE { -1 } else { epoch }),
                 Err(code) => response.with_error_code(code.code()),
             });
         }
@@ -102,7 +120,7 @@ pub async fn handle_offset_for_leader_epoch(
                 )
                 .await;
             let end = match end {
-                Ok((_, end)) => session.end_of_epoch(&topic.topic, &partition, end).await,
+                Ok(end) => session.end_of_epoch(&topic.topic, &partition, end.offset).await,
                 Err(code) => Err(code),
             };
             let response = EpochEndOffset::default().with_partition(index);
@@ -173,17 +191,7 @@ impl KafkaSession {
         Ok(found.0.cast_signed())
     }
 
-    /// Returns the leader epoch, or -1 if the request's version has no such field or no leader is known.
-    fn epoch(&self, topic: &str, partition: i32) -> i32 {
-        if self.version < 4 {
-            return -1;
-        }
-        let leader = self.app.topics.leader(topic, partition as u32);
-        leader.map_or(-1, |leader| epoch(leader.term))
-    }
-
-    /// Looks up one partition of a `ListOffsets` request, and returns the timestamp and offset found. `at` is either a
-    /// time or a special timestamp such as `LATEST`.
+    /// Looks up one partition of a `ListOffsets` request. `at` is either a time or a special timestamp such as `LATEST`.
     async fn find_offset(
         &mut self,
         topic: &str,
@@ -191,7 +199,7 @@ impl KafkaSession {
         known_epoch: i32,
         at: i64,
         isolation: Isolation,
-    ) -> Result<(i64, i64), Code> {
+    ) -> Result<FoundOffset, Code> {
         let here = self.leader_to_read(topic, partition, known_epoch)?;
         let time = self.app.limits.request_deadline;
         let found = async {
@@ -201,27 +209,31 @@ impl KafkaSession {
                 ConfirmLeadershipError::NotLeader => Code::NotLeaderOrFollower,
                 ConfirmLeadershipError::NotYet => Code::OffsetNotAvailable,
             })?;
+            // Only the records from the end on are sure to have the current epoch.
+            let position = |offset: Offset| FoundOffset {
+                epoch: here.leads().filter(|_| offset >= end).map_or(-1, epoch),
+                ..FoundOffset::unread(offset)
+            };
             let is_committed_only = isolation != Isolation::Everything;
             let end = if is_committed_only { end.min(here.stable_offset()) } else { end };
-            let seen = |found: Result<(i64, i64), ReadError>| match found {
-                Ok((_, offset)) if is_committed_only && offset >= end.0 as i64 => Ok(NONE),
+            let seen = |found: Result<FoundOffset, ReadError>| match found {
+                Ok(found) if is_committed_only && found.offset >= end.0 as i64 => Ok(NONE),
                 // Retention or a deletion has overtaken the search. Clients do not retry after "out of range".
                 Err(ReadError::OutOfRange { .. }) => Err(Code::OffsetNotAvailable),
                 found => found.map_err(|error| read_error_code(&error)),
             };
             match at {
-                EARLIEST => Ok((
-                    -1,
-                    here.known_start().map_err(|rejection| read_error_code(&rejection))?.0 as i64,
-                )),
+                EARLIEST => {
+                    here.known_start().map(position).map_err(|error| read_error_code(&error))
+                }
                 EARLIEST_LOCAL => {
                     let local = here.tiering().map_or(Offset(0), |tiering| tiering.local_start);
-                    Ok((-1, here.start_offset().max(local).0 as i64))
+                    Ok(position(here.start_offset().max(local)))
                 }
                 LATEST_TIERED => {
                     latest_tiered(&here).map_err(|rejection| read_error_code(&rejection))
                 }
-                LATEST => Ok((-1, end.0 as i64)),
+                LATEST => Ok(position(end)),
                 MAX_TIMESTAMP => seen(find_max_timestamp(&here).await),
                 time @ 0.. => seen(first_at_or_after(&here, Timestamp(time)).await),
                 _ => Err(Code::UnsupportedVersion),
@@ -233,16 +245,16 @@ impl KafkaSession {
 }
 
 /// Returns the last offset known to be in the object store, or `NONE` if the store has no record of the partition.
-fn latest_tiered(partition: &Partition) -> Result<(i64, i64), ReadError> {
+fn latest_tiered(partition: &Partition) -> Result<FoundOffset, ReadError> {
     // The start offset is only known once the object store has been listed.
     let start = partition.known_start()?;
     let end = partition.tiering().map(|tiering| tiering.stored_end).filter(|end| *end > start);
-    Ok(end.map_or(NONE, |end| (-1, end.0 as i64 - 1)))
+    Ok(end.map_or(NONE, |end| FoundOffset::unread(Offset(end.0 - 1))))
 }
 
 /// Finds the first record at or after a time. As in Kafka, the result may be a transaction marker or an aborted record.
 /// A consumer that starts at such an offset receives the next record that is visible to it.
-async fn first_at_or_after(partition: &Partition, at: Timestamp) -> Result<(i64, i64), ReadError> {
+async fn first_at_or_after(partition: &Partition, at: Timestamp) -> Result<FoundOffset, ReadError> {
     // A search without a match returns the high watermark, where a record with any timestamp may be appended meanwhile.
     let end = partition.high_watermark();
     let mut previous = None;
@@ -252,24 +264,27 @@ async fn first_at_or_after(partition: &Partition, at: Timestamp) -> Result<(i64,
             return Ok(NONE);
         }
         // If compaction has removed the match meanwhile, the next record may be older. Search again in that case.
-        let (timestamp, offset) = first_from(partition, found).await?;
-        if timestamp >= at.0 || previous == Some(found) {
-            return Ok((timestamp, offset));
+        let first = first_from(partition, found).await?;
+        if first.timestamp >= at.0 || previous == Some(found) {
+            return Ok(first);
         }
         previous = Some(found);
     }
 }
 
-/// Returns the timestamp and offset of the first record or transaction marker at or after `from`.
-async fn first_from(partition: &Partition, mut from: Offset) -> Result<(i64, i64), ReadError> {
+/// Returns the first record or transaction marker at or after `from`.
+async fn first_from(partition: &Partition, mut from: Offset) -> Result<FoundOffset, ReadError> {
     loop {
         let chunk = partition.read_isolated(from, 1, Isolation::Everything).await?;
+        let header = BatchHeader::parse(&chunk.batches);
+        let epoch = header.map_or(-1, |header| header.leader_epoch.cast_signed());
         for decoded in batch::records(chunk.batches, BatchLimits::STORED) {
             let (offset, record) = decoded.map_err(|error| ReadError::Corrupt {
                 message: format!("the batch at offset {from} cannot be decoded: {error}"),
             })?;
             if offset >= from {
-                return Ok((record.timestamp.0, offset.0 as i64));
+                let timestamp = record.timestamp.0;
+                return Ok(FoundOffset { timestamp, epoch, ..FoundOffset::unread(offset) });
             }
         }
         if chunk.next <= from {
@@ -281,17 +296,17 @@ async fn first_from(partition: &Partition, mut from: Offset) -> Result<(i64, i64
 
 /// Finds the first record with the maximum timestamp. The last record usually has that timestamp, and otherwise it is
 /// found by bisection.
-async fn find_max_timestamp(partition: &Partition) -> Result<(i64, i64), ReadError> {
+async fn find_max_timestamp(partition: &Partition) -> Result<FoundOffset, ReadError> {
     let end = partition.high_watermark();
     if end <= partition.start_offset() {
         return Ok(NONE);
     }
-    let (mut known, _) = first_from(partition, Offset(end.0 - 1)).await?;
+    let mut known = first_from(partition, Offset(end.0 - 1)).await?.timestamp;
     let mut tried = known.saturating_add(1);
     let mut at_most = i64::MAX;
     while known < at_most {
         match first_at_or_after(partition, Timestamp(tried)).await? {
-            (later, 0..) if later >= tried => known = later,
+            FoundOffset { timestamp, offset: 0.., .. } if timestamp >= tried => known = timestamp,
             _ => at_most = tried - 1,
         }
         tried = known.midpoint(at_most).max(known.saturating_add(1));

@@ -23,6 +23,7 @@ use crate::net::drain::GracefulShutdownSignal;
 use crate::net::handshake::HANDSHAKE_MAX;
 use crate::net::listener::AcceptedConnection;
 use crate::net::response_memory::ChargedBuf;
+use crate::net::stream::SocketShutdownHandle;
 use bytes::Buf;
 use duramen_api::control::ControlApi;
 use duramen_api::end_offsets::EndOffsetsApi;
@@ -180,6 +181,7 @@ async fn serve_connection(
 ) -> Result<(), FrameError> {
     let local = stream.with_tcp(|tcp| tcp.local_addr())?;
     stream.with_tcp(|tcp| app.limits.responses.limit_socket(tcp));
+    let reset = EarlyReset::arm(stream.shutdown_handle());
     let stream = with_byte_counts(stream, metrics, slot.clone());
     authenticator.until_released().await;
     let auth =
@@ -189,7 +191,29 @@ async fn serve_connection(
     let limiter = limits.request_budget.frame_limiter(&PROTOCOL, limits.request_deadline);
     let frames = RequestFrameReader::new(stream, limiter, memory, limits.request_bytes_max);
     let session = KafkaSession::new(app, peer, local, auth);
-    KafkaConnection { session, frames, slot, pending_responses: VecDeque::new() }.run(drain).await
+    let pending_responses = VecDeque::new();
+    KafkaConnection { session, frames, slot, pending_responses, reset }.run(drain).await
+}
+
+/// Makes a connection end with a reset, which means "try again" to every client, until it has had a response beyond
+/// the handshake. Later it closes in order, because a reset discards unsent responses.
+#[derive(Default)]
+pub(super) struct EarlyReset {
+    socket: Option<SocketShutdownHandle>,
+    is_past_handshake: bool,
+}
+
+impl EarlyReset {
+    fn arm(socket: SocketShutdownHandle) -> Self {
+        socket.reset_on_close(true);
+        Self { socket: Some(socket), is_past_handshake: false }
+    }
+
+    fn disarm(&mut self) {
+        if let Some(socket) = self.socket.take() {
+            socket.reset_on_close(false);
+        }
+    }
 }
 
 /// A connection, with its incoming requests and pending responses.
@@ -199,6 +223,7 @@ pub(super) struct KafkaConnection<S> {
     pub slot: ConnectionActivityTracker,
     /// The pending responses, in request order.
     pub pending_responses: VecDeque<PendingKafkaResponse>,
+    pub reset: EarlyReset,
 }
 
 /// A pending response.
@@ -213,6 +238,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
     /// one still get their responses.
     pub async fn run(mut self, drain: GracefulShutdownSignal) -> Result<(), FrameError> {
         let ended = self.run_to_end(drain).await;
+        let is_for_now =
+            matches!(ended, Ok(()) | Err(FrameError::Request(FatalRequestError::Unavailable(_))));
+        if !is_for_now || self.session.close_after_response {
+            self.reset.disarm();
+        }
         drop(self.frames);
         self.session.end_share_sessions().await;
         ended
@@ -296,6 +326,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
             Ok(admitted) => admitted,
             Err(error) => return Ok(finish(call, Err(error)).map(drop)?),
         };
+        self.reset.is_past_handshake |= api.needed != RequiredAccess::Nothing;
         match &api.serve {
             KafkaApiHandler::Pipelined(begin) => {
                 let response = self.begin(*begin, request, api, &call).await?;
@@ -419,6 +450,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
     }
 
     async fn write(&mut self, response: ResponseFrame) -> io::Result<()> {
+        if self.reset.is_past_handshake {
+            self.reset.disarm();
+        }
         let response = ChargedBuf::new(response, &self.session.responses);
         write(&mut self.frames.stream, response, self.session.app.limits.write_timeout).await
     }

@@ -321,6 +321,7 @@ impl Listener {
         }
         let found = open.table.lock().make_room();
         if found.is_none() {
+            super::stream::reset_on_close(stream, true);
             let refused = self.counters.refuse();
             // Log only at powers of two, so that a flood of connections does not flood the log.
             if refused.is_power_of_two() {

@@ -9,6 +9,7 @@ use std::net::Shutdown;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
@@ -28,7 +29,7 @@ pub(super) enum Transport {
 /// Lets another thread disconnect a stream's client, even if the thread that owns the stream hangs. It shares the stream's
 /// socket, since a duplicate would double the open files of each connection.
 #[derive(Debug, Default)]
-pub(super) struct SocketShutdownHandle(Weak<Mutex<Transport>>);
+pub(crate) struct SocketShutdownHandle(Weak<Mutex<Transport>>);
 
 impl MaybeTlsStream {
     pub(super) fn new(transport: Transport) -> Self {
@@ -55,7 +56,7 @@ impl MaybeTlsStream {
         poll_fn(|cx| self.with_tcp(|tcp| tcp.poll_peek(cx, &mut buffer))).await
     }
 
-    pub(super) fn shutdown_handle(&self) -> SocketShutdownHandle {
+    pub(crate) fn shutdown_handle(&self) -> SocketShutdownHandle {
         SocketShutdownHandle(Arc::downgrade(&self.0))
     }
 }
@@ -69,7 +70,21 @@ impl Transport {
     }
 }
 
+/// Chooses whether closing the socket resets its connection. franz-go retries after a reset, but takes an orderly close
+/// in place of a connection's first response for a wrong configuration, and fails all its buffered records.
+pub(super) fn reset_on_close(tcp: &TcpStream, is_reset: bool) {
+    // An error means that the client has already disconnected.
+    let _ = SockRef::from(tcp).set_linger(is_reset.then_some(Duration::ZERO));
+}
+
 impl SocketShutdownHandle {
+    /// Calls [`reset_on_close`], unless the stream has been dropped. Only the stream's own thread may call this.
+    pub fn reset_on_close(&self, is_reset: bool) {
+        if let Some(shared) = self.0.upgrade() {
+            reset_on_close(shared.lock().tcp(), is_reset);
+        }
+    }
+
     /// Shuts the socket down in both directions, unless the stream has been dropped or is inside a read or write.
     pub fn shut_down(&self) {
         // Never wait for the lock, because the stream's thread may hang while holding it.

@@ -6,7 +6,7 @@ use super::member::{ClassicMemberState, PendingJoinOrSync, bytes_of, bytes_of_la
 use super::step::GroupEventInputsAndEffects;
 use crate::state_machine::PendingRequestId;
 use duramen_api::groups::{
-    GROUP_BYTES_MAX, GroupError, GroupResponse, JoinGroupParams, MEMBERS_MAX,
+    GROUP_BYTES_MAX, GroupError, GroupResponse, JoinGroupParams, MEMBERS_MAX, consumer,
 };
 
 /// The maximum number of characters of the client's name that are used as the prefix of a generated member id.
@@ -131,8 +131,11 @@ impl ConsumerGroupWithOffsets {
         };
         member.has_synced = true;
         member.renew(step.now.monotonic);
+        // Kafka keeps the assignment here, and so the member never gets a topic that it has added (KAFKA-12759).
+        let has_other_topics = self.protocol_type == consumer::PROTOCOL_TYPE
+            && member.subscription.topics != earlier.subscription.topics;
         self.members.insert(id.clone(), member);
-        if self.chosen_protocol() != self.protocol {
+        if has_other_topics || self.chosen_protocol() != self.protocol {
             self.add_to_next_generation(id, Some(earlier), ticket, join, step);
             return None;
         }

@@ -188,6 +188,15 @@ fn a_restarted_instance_keeps_its_assignment_and_fences_the_one_before() {
 }
 
 #[test]
+fn a_restarted_instance_starts_a_rebalance_if_it_reads_other_topics() {
+    let mut world = GroupHarness::new(1);
+    let release = |topics| JoinGroupParams { instance: Some("i".into()), ..reader(topics) };
+    let first = world.stable(release(&["a"]));
+    assert_eq!(world.joined(release(&["a"])).generation, first.generation);
+    assert_eq!(world.joined(release(&["a", "b"])).generation, first.generation + 1);
+}
+
+#[test]
 fn a_request_of_a_fenced_instance_that_still_waits_is_answered() {
     let mut world = GroupHarness::new(1);
     let first = world.begin(join(instance("i")));
