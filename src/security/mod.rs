@@ -570,8 +570,9 @@ fn read_key_file(settings: &AccessSettings) -> Option<Result<(&Path, TokenKeys),
 fn required_claims(settings: &AccessSettings, issuer: &str) -> RequiredTokenClaims {
     RequiredTokenClaims {
         issuer: issuer.to_owned(),
-        audience: settings.token_audience.clone(),
+        audiences: settings.token_audience.clone(),
         leeway: settings.token_leeway,
+        ..RequiredTokenClaims::default()
     }
 }
 

@@ -62,10 +62,10 @@ impl ProviderKeyFetcher {
         logger: &Logger,
     ) -> Option<Self> {
         let issuer = settings.oidc_issuer.as_ref()?;
-        let provider = IdentityProvider {
-            required_claims: super::required_claims(settings, issuer.as_str()),
-            name_claim: settings.oidc_name_claim.clone(),
-        };
+        let mut required_claims = super::required_claims(settings, issuer.as_str());
+        required_claims.audience_claim.clone_from(&settings.oidc_audience_claim);
+        let provider =
+            IdentityProvider { required_claims, name_claim: settings.oidc_name_claim.clone() };
         let fetcher = Self {
             keys: Arc::new(ProviderKeys::new(provider, clock.wall())),
             ca_file: settings.oidc_ca_file.clone(),

@@ -102,7 +102,7 @@ fn token(new: &TokenNewArgs) -> Result<(), Failure> {
     })?;
     let terms = RequiredTokenClaims {
         issuer: new.issuer.clone(),
-        audience: new.audience.clone(),
+        audiences: vec![new.audience.clone()],
         ..RequiredTokenClaims::default()
     };
     let now = SystemClock::new().wall();

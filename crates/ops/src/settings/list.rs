@@ -215,8 +215,8 @@ settings! {
         token_keys_file: Option<PathBuf> = None, applies OnFileChange;
         /// Issuer (the `iss` claim) of the tokens that access.token_keys_file verifies.
         token_issuer: String = "duramen".into();
-        /// Audience (the `aud` claim) that an access token must have to be accepted.
-        token_audience: String = "duramen".into();
+        /// Audiences (the `aud` claim), of which an access token must have one.
+        token_audience: Vec<String> = vec!["duramen".into()];
         /// Allowed clock skew between a token's issuer and this node.
         token_leeway: Duration = secs(30), in secs(0)..=hours(1);
         /// URL of an OpenID Connect provider, exactly as in its tokens' `iss` claim. The node fetches the provider's
@@ -228,6 +228,8 @@ settings! {
         /// Claim that names the user in the tokens of access.oidc_issuer, with one list element for each level of
         /// nesting. The name gets the prefix `oidc:`.
         oidc_name_claim: Vec<String> = vec!["sub".into()];
+        /// Claim that holds the audience in the tokens of access.oidc_issuer. Amazon Cognito's is client_id.
+        oidc_audience_claim: String = "aud".into();
     }
 
     /// The commit log.

@@ -34,6 +34,9 @@ impl Value for Option<IssuerUrl> {
 }
 
 pub(super) fn check_oidc(access: &AccessSettings, violations: &mut Vec<(&'static str, String)>) {
+    if access.token_audience.is_empty() {
+        violations.push(("access.token_audience", "must name an audience, such as duramen".into()));
+    }
     let Some(issuer) = &access.oidc_issuer else {
         let needed = "it has no effect without access.oidc_issuer";
         if access.oidc_ca_file.is_some() {
@@ -41,6 +44,9 @@ pub(super) fn check_oidc(access: &AccessSettings, violations: &mut Vec<(&'static
         }
         if access.oidc_name_claim != ["sub"] {
             violations.push(("access.oidc_name_claim", needed.into()));
+        }
+        if access.oidc_audience_claim != "aud" {
+            violations.push(("access.oidc_audience_claim", needed.into()));
         }
         return;
     };
@@ -69,6 +75,9 @@ mod tests {
             ("oidc_issuer = 'https://user@a'", false),
             ("oidc_name_claim = ['email']", false),
             ("oidc_ca_file = 'ca.pem'", false),
+            ("oidc_audience_claim = 'client_id'", false),
+            ("token_audience = 'one'", true),
+            ("token_audience = []", false),
         ] {
             let file = Some(("node.toml".into(), format!("[access]\n{section}")));
             let sources = SettingSources { file, ..SettingSources::default() };

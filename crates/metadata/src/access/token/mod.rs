@@ -37,8 +37,10 @@ const TOKEN_BYTES_MAX: usize = 16 << 10;
 pub struct RequiredTokenClaims {
     /// The issuer (`iss`).
     pub issuer: String,
-    /// The audience (`aud`).
-    pub audience: String,
+    /// The audiences, of which a token must name one. A new token gets the first.
+    pub audiences: Vec<String>,
+    /// The claim that holds a token's audience.
+    pub audience_claim: String,
     /// The tolerated clock skew.
     pub leeway: Duration,
 }
@@ -46,8 +48,8 @@ pub struct RequiredTokenClaims {
 impl Default for RequiredTokenClaims {
     fn default() -> Self {
         let issuer = "duramen".into();
-        let audience = "duramen".into();
-        Self { issuer, audience, leeway: Duration::from_secs(30) }
+        let audiences = vec!["duramen".into()];
+        Self { issuer, audiences, audience_claim: "aud".into(), leeway: Duration::from_secs(30) }
     }
 }
 
@@ -138,8 +140,8 @@ pub enum TokenError {
     Issuer,
     /// The token is meant for another audience.
     #[error(
-        "{THE_TOKEN} is for another audience: its claim \"aud\" must include the node's \
-         access.token_audience"
+        "{THE_TOKEN} is for another audience: its claim \"aud\", or access.oidc_audience_claim, \
+         must include the node's access.token_audience"
     )]
     Audience,
     /// The token has expired.
@@ -225,10 +227,12 @@ struct UnverifiedJwtHeader {
 #[derive(Deserialize)]
 struct ReceivedJwtClaims {
     sub: Option<String>,
-    aud: Option<StringOrStringList>,
     /// The expiry time in Unix seconds, which may be fractional.
     exp: Option<f64>,
     nbf: Option<f64>,
+    /// Declared so that a token with two such claims is rejected.
+    #[serde(rename = "aud")]
+    _aud: Option<StringOrStringList>,
 }
 
 #[derive(Deserialize)]
@@ -385,18 +389,28 @@ impl TokenKeys {
         // Check the issuer first. Another issuer's key is unknown too, but that is only a symptom.
         segments.check_issuer(&self.terms.issuer)?;
         let mark = self.signer(&head, segments.content, segments.signature)?;
-        let ReceivedJwtClaims { sub, aud, exp, nbf } = decode_segment(segments.claims)?;
-        let claims = decode_segment(segments.claims)?;
+        let ReceivedJwtClaims { sub, exp, nbf, .. } = decode_segment(segments.claims)?;
+        let claims: Value = decode_segment(segments.claims)?;
         oidc::check_is_access_token(head.typ.as_ref(), &claims)?;
         let name = match &self.name_claim {
             None => sub.ok_or(TokenError::MissingClaim("sub"))?,
             Some(path) => oidc::name_at(&claims, path)?,
         };
-        let aud = aud.ok_or(TokenError::MissingClaim("aud"))?;
+        let aud = match claims.get(&self.terms.audience_claim).filter(|aud| !aud.is_null()) {
+            Some(aud) => {
+                StringOrStringList::deserialize(aud).map_err(|_| TokenError::Unreadable)?
+            }
+            None if self.terms.audience_claim == "aud" => {
+                return Err(TokenError::MissingClaim("aud"));
+            }
+            None => return Err(TokenError::Audience),
+        };
         let exp = exp.ok_or(TokenError::MissingClaim("exp"))?;
         let is_for_us = match &aud {
-            StringOrStringList::One(one) => *one == self.terms.audience,
-            StringOrStringList::Many(many) => many.contains(&self.terms.audience),
+            StringOrStringList::One(one) => self.terms.audiences.contains(one),
+            StringOrStringList::Many(many) => {
+                many.iter().any(|it| self.terms.audiences.contains(it))
+            }
         };
         if !is_for_us {
             return Err(TokenError::Audience);
@@ -588,7 +602,7 @@ pub fn new_token(
     let claims = Claims {
         sub: subject.into(),
         iss: terms.issuer.clone(),
-        aud: terms.audience.clone(),
+        aud: terms.audiences.first().cloned().unwrap_or_default(),
         exp: now.saturating_add(lifetime.as_secs()),
         nbf: now,
     };

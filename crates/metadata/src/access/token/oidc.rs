@@ -160,6 +160,24 @@ mod tests {
     }
 
     #[test]
+    fn another_claim_can_hold_one_of_several_audiences() {
+        let pair = SigningKeys::generate(TokenSigningAlgorithm::EdDsa, "k1").unwrap();
+        let now = Timestamp(1_700_000_000_000);
+        let verify = |claim: &str, subject: &str| {
+            let mut provider = provider("sub");
+            let terms = &mut provider.required_claims;
+            let token = new_token(&pair, subject, terms, now, Duration::from_secs(60)).unwrap();
+            (terms.audience_claim, terms.audiences) =
+                (claim.into(), vec!["shop".into(), "pay".into()]);
+            provider.read_keys(&pair.for_nodes()).unwrap().verify(&token, now).map(drop)
+        };
+        assert_eq!(verify("sub", "pay"), Ok(()));
+        for (claim, subject) in [("sub", "other"), ("aud", "pay"), ("client_id", "pay")] {
+            assert_eq!(verify(claim, subject), Err(TokenError::Audience), "{claim}");
+        }
+    }
+
+    #[test]
     fn a_large_set_is_read_and_a_token_need_not_name_its_key() {
         let provider = provider("sub");
         let key = |kid: usize| {

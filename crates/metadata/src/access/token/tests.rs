@@ -85,7 +85,7 @@ fn tokens_of_others_for_others_or_changed_prove_nothing() {
     assert_eq!(keys.verify(&token_of(&renamed, &terms), NOW), Err(TokenError::UnknownKey));
     let theirs = RequiredTokenClaims { issuer: "mallory".into(), ..terms.clone() };
     assert_eq!(keys.verify(&token_of(&secret, &theirs), NOW), Err(TokenError::Issuer));
-    let theirs = RequiredTokenClaims { audience: "another".into(), ..terms.clone() };
+    let theirs = RequiredTokenClaims { audiences: vec!["another".into()], ..terms.clone() };
     assert_eq!(keys.verify(&token_of(&secret, &theirs), NOW), Err(TokenError::Audience));
     let token = token_of(&secret, &terms);
     for at in 0..token.len() {
