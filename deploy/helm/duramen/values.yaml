@@ -49,6 +49,9 @@ tls:
   enabled: false
   # The cert-manager issuer that fills them, as in `{name: my-ca, kind: ClusterIssuer}`. Empty: you create them.
   issuerRef: {}
+  # A config map whose entry `ca.crt` has the trusted CAs. Empty: each secret's own `ca.crt`, which cert-manager cannot
+  # fill with an old and a new CA together.
+  caConfigMap: ""
   # Hides the other nodes' keys from each node's container, with a sidecar.
   ownKeyOnly: true
 

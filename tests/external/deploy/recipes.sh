@@ -18,13 +18,13 @@ for version in 1.30 1.32 1.34 1.36; do
     template --kube-version $version -f "$values" >>"$work/$version.yaml"
   done
   template --kube-version $version --set backup.schedule=@daily,backup.existingClaim=c >>"$work/$version.yaml"
-  template --kube-version $version --set tls.enabled=true,tls.ownKeyOnly=false,podServices=false >>"$work/$version.yaml"
+  template --kube-version $version --set tls.enabled=true,tls.ownKeyOnly=false,tls.caConfigMap=cas,podServices=false >>"$work/$version.yaml"
   kubernetes-validate --strict --quiet --no-warn -k $version "$work/$version.yaml" deploy/helm/restore.yaml
 done
 template -s templates/disruptionbudget.yaml | sed s/maxUnavailable/maxAbsent/ >"$work/wrong.yaml"
 ! kubernetes-validate --strict -k 1.34 "$work/wrong.yaml" >/dev/null || fail "a wrong manifest passes"
 for wrong in replicas=0 replica=3 external.enabled=true,external.domain=a external.enabled=true,tls.enabled=true \
-  'access.policy[0]=x' access.enabled=true tls.issuerRef.name=ca backup.schedule=@daily backup.existingClaim=c store.region=r \
+  'access.policy[0]=x' access.enabled=true tls.issuerRef.name=ca tls.caConfigMap=cas backup.schedule=@daily backup.existingClaim=c store.region=r \
   store.url=s3://b,store.caConfigMap=c store.url=s3://b,store.existingSecret=s backup.ownCertificate=true; do
   ! template --set "$wrong" >/dev/null 2>&1 || fail "the chart accepts $wrong"
 done

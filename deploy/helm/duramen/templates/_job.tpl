@@ -64,19 +64,27 @@ spec:
         - {name: policy, configMap: {name: {{ . }}}}
         {{- end }}
         {{- if .root.Values.tls.enabled }}
-        {{- include "duramen.clientVolume" (list .root "admin") | nindent 8 }}
-            optional: {{ $mayPrecedeInstall }}
+        {{- include "duramen.clientVolume" (list .root "admin" $mayPrecedeInstall) | nindent 8 }}
         {{- end }}
 {{- end }}
 
-{{/* A client's certificate. Takes (list $ NAME). */}}
+{{/* A client's certificate. Takes (list $ NAME IS-OPTIONAL). */}}
 {{- define "duramen.clientVolume" -}}
+{{- $cas := (first .).Values.tls.caConfigMap -}}
 - name: tls
-  secret:
-    secretName: {{ include "duramen.name" (first .) }}-{{ last . }}-tls
+  projected:
     defaultMode: 0440
-    items:
-      - {key: ca.crt, path: ca.pem}
-      - {key: tls.crt, path: client.pem}
-      - {key: tls.key, path: client-key.pem}
+    sources:
+      - secret:
+          name: {{ include "duramen.name" (first .) }}-{{ index . 1 }}-tls
+          optional: {{ last . }}
+          items:
+            {{- if not $cas }}
+            - {key: ca.crt, path: ca.pem}
+            {{- end }}
+            - {key: tls.crt, path: client.pem}
+            - {key: tls.key, path: client-key.pem}
+      {{- with $cas }}
+      - configMap: {name: {{ quote . }}, items: [{key: ca.crt, path: ca.pem}]}
+      {{- end }}
 {{- end }}

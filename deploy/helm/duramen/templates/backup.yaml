@@ -68,7 +68,7 @@ spec:
             - {name: backup, persistentVolumeClaim: {claimName: {{ quote . }}}}
             {{- end }}
             {{- if .Values.tls.enabled }}
-            {{- include "duramen.clientVolume" (list . (ternary "admin" "backup" (not (include "duramen.hasBackupClient" .)))) | nindent 12 }}
+            {{- include "duramen.clientVolume" (list . (ternary "admin" "backup" (not (include "duramen.hasBackupClient" .))) false) | nindent 12 }}
             {{- end }}
               {{- end }}
 {{- if .Values.serviceMonitor.enabled }}

@@ -1,3 +1,6 @@
+{{- if and .Values.tls.caConfigMap (not .Values.tls.enabled) }}
+{{- fail "tls.caConfigMap needs tls.enabled: nothing would be encrypted" }}
+{{- end }}
 {{- if .Values.tls.issuerRef }}
 {{- if not .Values.tls.enabled }}
 {{- fail "tls.issuerRef needs tls.enabled: nothing would be encrypted" }}

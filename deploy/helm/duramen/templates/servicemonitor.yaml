@@ -18,7 +18,11 @@ spec:
       scheme: https
       tlsConfig:
         serverName: {{ $name }}.{{ .Release.Namespace }}.svc
+        {{- if .Values.tls.caConfigMap }}
+        ca: {configMap: {name: {{ quote .Values.tls.caConfigMap }}, key: ca.crt}}
+        {{- else }}
         ca: {secret: {name: {{ $name }}-metrics-tls, key: ca.crt}}
+        {{- end }}
         cert: {secret: {name: {{ $name }}-metrics-tls, key: tls.crt}}
         keySecret: {name: {{ $name }}-metrics-tls, key: tls.key}
       {{- end }}

@@ -54,7 +54,7 @@ spec:
         # Fails until cert-manager has issued the certificate. If the node failed instead, `helm --wait` would give up.
         - name: wait-for-certificate
           {{- include "duramen.container" . | nindent 10 }}
-          args: [tls, show, /tls/$(POD)]
+          args: [tls, show, /tls/$(POD)/node.pem]
           {{- include "duramen.tlsCommand" . | nindent 10 }}
           volumeMounts:
             - {name: tls, mountPath: /tls, readOnly: true}
@@ -154,10 +154,17 @@ spec:
                   name: {{ $name }}-{{ . }}-tls
                   optional: true
                   items:
+                    {{- if not $.Values.tls.caConfigMap }}
                     - {key: ca.crt, path: {{ $name }}-{{ . }}/ca.pem}
+                    {{- end }}
                     - {key: tls.crt, path: {{ $name }}-{{ . }}/node.pem}
                     - {key: tls.key, path: {{ $name }}-{{ . }}/node-key.pem}
                     - {key: crl.pem, path: {{ $name }}-{{ . }}/crl.pem}
+              {{- if $.Values.tls.caConfigMap }}
+              - configMap:
+                  name: {{ quote $.Values.tls.caConfigMap }}
+                  items: [{key: ca.crt, path: {{ $name }}-{{ . }}/ca.pem}]
+              {{- end }}
               {{- end }}
         {{- end }}
   volumeClaimTemplates:
