@@ -195,6 +195,11 @@ impl ClientError {
         Self::Refused(Refusal { detailed_reason, retry_after, definite, leader, ..refusal })
     }
 
+    /// Creates the error for a node that has not responded in time to a request that changes nothing.
+    pub(crate) fn silent(address: &str) -> Self {
+        Self::Unavailable { address: address.into(), source: "the node does not respond".into() }
+    }
+
     /// Like [`ClientError::of`], for the status that ends an open stream.
     pub(crate) fn of_stream(status: Status, address: &str, renews_token: bool) -> Self {
         let mut error = Self::of(status, address);

@@ -5,7 +5,9 @@ use super::bearer::AuthChannel;
 use super::{Client, ClientError};
 use crate::wire::pb::duramen::v1 as pb;
 use pb::groups_client::GroupsClient;
+use std::time::Duration;
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
@@ -32,20 +34,25 @@ impl Groups {
     /// Fails if the node cannot be reached.
     pub async fn list(&mut self) -> Result<Vec<pb::GroupSummary>, ClientError> {
         let mut groups = Vec::new();
-        self.list_into(&mut groups).await?;
+        self.list_into(&mut groups, Duration::MAX).await?;
         Ok(groups)
     }
 
     /// Adds the node's groups to `groups`. A node that cannot list all its groups sends the others before its error.
+    /// `silence_max` limits the wait for each part of the list, not for the whole.
     pub(super) async fn list_into(
         &mut self,
         groups: &mut Vec<pb::GroupSummary>,
+        silence_max: Duration,
     ) -> Result<(), ClientError> {
-        let result = self.grpc.list_groups(self.client.request(pb::ListGroupsRequest {})).await;
+        let address = self.client.address().to_owned();
+        let silent = |_| ClientError::silent(&address);
+        let opening = self.grpc.list_groups(self.client.request(pb::ListGroupsRequest {}));
+        let result = timeout(silence_max, opening).await.map_err(silent)?;
         let mut lists = self.client.unwrap_response(result)?;
         loop {
-            let list = lists.message().await;
-            match list.map_err(|status| ClientError::of(status, self.client.address()))? {
+            let list = timeout(silence_max, lists.message()).await.map_err(silent)?;
+            match list.map_err(|status| ClientError::of(status, &address))? {
                 Some(list) => groups.extend(list.groups),
                 None => return Ok(()),
             }

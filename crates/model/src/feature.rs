@@ -100,6 +100,10 @@ pub enum Feature {
     FactorFollowsMoves,
     /// The controller stores a token of each node's data directory.
     DirectoryTokens,
+    /// A restore sends a partition again if the node that has it is down.
+    RestoreUnfill,
+    /// The topics that nodes create for themselves fit into a cluster that has its maximum of partitions.
+    InternalReserve,
 }
 
 impl Feature {
@@ -141,7 +145,9 @@ impl Feature {
             | Self::DeleteTopicById
             | Self::MinInsyncReplicas
             | Self::FactorFollowsMoves
-            | Self::DirectoryTokens => 18,
+            | Self::DirectoryTokens
+            | Self::RestoreUnfill
+            | Self::InternalReserve => 18,
         }
     }
 

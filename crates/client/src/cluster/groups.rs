@@ -1,9 +1,10 @@
 //! Finds the coordinator of a consumer group, and sends requests to it.
 
 use super::super::groups::Groups;
-use super::{Client, ClientError, ClusterClient};
+use super::{Client, ClientError, ClusterClient, PER_NODE_TIMEOUT};
 use crate::wire::pb::duramen::v1 as pb;
 use duramen_guards::{Classify, ErrorClass};
+use futures_util::future::join_all;
 use std::time::Duration;
 use tonic::Code;
 
@@ -52,16 +53,22 @@ impl ClusterClient {
         let mut list = GroupList::default();
         let mut failed = None;
         let mut retry_after = None;
-        for address in &addresses {
-            let listed =
-                async { self.node(address).await?.groups().list_into(&mut list.groups).await };
-            let is_only_node = addresses.len() == 1;
-            let listed = if is_only_node {
-                listed.await
-            } else {
-                self.with_node_timeout(address, listed).await
+        let silence_max = if addresses.len() == 1 { Duration::MAX } else { PER_NODE_TIMEOUT };
+        let lists = addresses.iter().map(|address| async move {
+            let mut groups = Vec::new();
+            let listing = async {
+                let node = self.with_node_timeout(address, self.node(address)).await?;
+                node.groups().list_into(&mut groups, silence_max).await
             };
-            if let Err(error) = listed {
+            let outcome = listing.await;
+            (address, groups, outcome)
+        });
+        for (address, groups, outcome) in join_all(lists).await {
+            list.groups.extend(groups);
+            if let Err(error) = outcome {
+                if error.failed_connection().is_some() {
+                    self.drop_connection(address);
+                }
                 list.missing.push(address.clone());
                 retry_after = retry_after.or(error.retry_after());
                 failed = Some(error);

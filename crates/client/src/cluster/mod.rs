@@ -424,8 +424,7 @@ impl ClusterClient {
     ) -> Result<T, ClientError> {
         tokio::time::timeout(PER_NODE_TIMEOUT, request).await.unwrap_or_else(|_| {
             self.drop_connection(address);
-            let source = "the node does not respond".into();
-            Err(ClientError::Unavailable { address: address.into(), source })
+            Err(ClientError::silent(address))
         })
     }
 

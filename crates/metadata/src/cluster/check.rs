@@ -13,6 +13,8 @@ use std::time::Duration;
 
 /// The maximum total number of partitions across all topics.
 pub const PARTITIONS_MAX: u32 = 10_000;
+/// The number of partitions beyond [`PARTITIONS_MAX`] for the topics that nodes create at their first use.
+pub(super) const INTERNAL_PARTITIONS_MAX: u32 = 32;
 /// The maximum replication factor.
 pub const REPLICATION_MAX: u32 = 7;
 /// The maximum number of replicas of one partition, including joining and leaving replicas.

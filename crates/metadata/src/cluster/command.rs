@@ -312,6 +312,7 @@ impl Command {
         let feature = match self {
             Self::CreateTopicOn { .. } | Self::AddPartitionsOn { .. } => Feature::NamedNodes,
             Self::Restore(RestoreStep::FillAtTerm { .. }) => Feature::RestoreFillTerm,
+            Self::Restore(RestoreStep::Unfill { .. }) => Feature::RestoreUnfill,
             Self::Restore(_) => Feature::Restores,
             Self::DeleteTopicById { .. } => Feature::DeleteTopicById,
             Self::DeleteRecords { .. } => Feature::DeleteRecords,

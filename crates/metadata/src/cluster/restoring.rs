@@ -59,6 +59,9 @@ pub enum RestoreStep {
     /// Like [`RestoreStep::Fill`], but has no effect if the partition has been filled and lost since it had `term`. The
     /// node may have deleted its files in that case.
     FillAtTerm { topic: TopicId, partition: u32, node: NodeId, start: Offset, term: Term },
+    /// Drops all replicas of the partitions that have no majority without `node`, which is down. The restore then sends
+    /// their records to another node.
+    Unfill { node: NodeId },
     /// Makes the restored topics visible to clients, all at once.
     Finish { topics: Vec<TopicId> },
 }
@@ -74,6 +77,14 @@ impl Placement {
     /// Returns whether the restore has copied this partition's records to a node that is still in the cluster.
     pub fn is_filled(&self) -> bool {
         self.staying().next().is_some()
+    }
+
+    /// Returns whether a partition under restore has no majority without `node`.
+    pub(super) fn depends_on(&self, node: NodeId) -> bool {
+        let voters: Vec<_> = self.voters().collect();
+        let others = voters.iter().filter(|voter| voter.node() != node).count();
+        let is_founder = self.founders.iter().any(|founder| founder.node() == node);
+        others < majority(voters.len()) && (is_founder || others < voters.len())
     }
 }
 
@@ -149,6 +160,10 @@ impl Catalogue {
             RestoreStep::FillAtTerm { topic, partition, node, start, term } => {
                 self.fill(*topic, *partition, *node, *start, Some(*term))
             }
+            RestoreStep::Unfill { node } => {
+                self.unfill_without(*node);
+                Ok(())
+            }
             RestoreStep::Finish { topics } => self.finish_restore(topics),
         }
         .map(|()| Outcome::Done)
@@ -221,10 +236,7 @@ impl Catalogue {
     pub(super) fn unfill_without(&mut self, node: NodeId) {
         let hidden = self.topics.values_mut().filter(|it| it.settings.restoring().is_some());
         for placement in hidden.flat_map(|topic| &mut topic.partitions) {
-            let voters: Vec<_> = placement.voters().collect();
-            let others = voters.iter().filter(|voter| voter.node() != node).count();
-            let is_founder = placement.founders.iter().any(|founder| founder.node() == node);
-            if others < majority(voters.len()) && (is_founder || others < voters.len()) {
+            if placement.depends_on(node) {
                 let term = Term(placement.term.0 + TERMS_SKIPPED);
                 *placement = Placement { term, ..Placement::default() };
             }

@@ -49,7 +49,7 @@ pub const PARTITIONS: u32 = 8;
 pub const SERVICE: &str = duramen_metadata::cluster::TRANSACTIONS_SERVICE;
 
 /// The idle time after which a transactional id expires when the coordinator is filling up. It applies instead of
-/// [`IDLE_MAX`] while more than half of [`IDS_MAX`] ids are in use.
+/// [`IDLE_MAX`] while more than half of [`IDS_MAX`] ids are in use, or while memory is too short for new ids.
 const CROWDED_IDLE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// The interval between scans for expired transactional ids.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10 * 60);
@@ -298,7 +298,9 @@ impl TransactionCoordinatorState {
 
     /// Removes a limited number of the transactional ids that have been idle for too long.
     fn expire(&mut self, now: MonotonicAndWallTime, changes: &mut Vec<KeyValueUpdate>) {
-        let idle_max = if self.entries.len() > IDS_MAX / 2 { CROWDED_IDLE_MAX } else { IDLE_MAX };
+        let is_crowded =
+            self.entries.len() > IDS_MAX / 2 || !matches!(self.room, RoomToGrow::Available);
+        let idle_max = if is_crowded { CROWDED_IDLE_MAX } else { IDLE_MAX };
         let oldest = Timestamp(now.wall.0.saturating_sub(idle_max.as_millis() as i64));
         let expired = self.entries.iter().filter(|(_, entry)| {
             entry.updated_at <= oldest

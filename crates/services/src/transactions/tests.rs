@@ -513,6 +513,18 @@ fn after_a_long_outage_producers_have_time_to_return() {
 }
 
 #[test]
+fn without_memory_unused_ids_expire_after_a_day() {
+    let mut world = TransactionHarness::new(1);
+    world.ask(init(None)).unwrap();
+    world.now += 2 * CROWDED_IDLE_MAX;
+    world.pass(EXPIRY_INTERVAL);
+    assert_eq!(world.log.len(), 1);
+    world.service.set_room(RoomToGrow::OnlyReserve(Default::default()));
+    world.pass(EXPIRY_INTERVAL);
+    assert!(world.log.is_empty());
+}
+
+#[test]
 fn without_memory_only_known_ids_are_initialized() {
     let mut world = TransactionHarness::new(1);
     world.ask(init(None)).unwrap();

@@ -35,7 +35,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 /// The maximum number of groups in one list response.
-const GROUPS_PER_RESPONSE: usize = 1_000;
+const GROUPS_PER_RESPONSE: usize = 250;
 /// The maximum number of events buffered for a member.
 const EVENTS_WAITING_MAX: usize = 16;
 

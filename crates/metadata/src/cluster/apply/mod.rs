@@ -7,7 +7,7 @@ mod replicas;
 mod topics;
 
 use super::catalogue::{Catalogue, Replica};
-use super::check::{NODES_MAX, PARTITIONS_MAX};
+use super::check::{INTERNAL_PARTITIONS_MAX, NODES_MAX, PARTITIONS_MAX};
 use super::command::{Command, Outcome, Rejection, RejectionKind};
 use duramen_model::{NodeId, ReplicaId};
 use std::collections::BTreeSet;
@@ -166,6 +166,7 @@ impl Catalogue {
             }
         }
         let total: usize = self.topics.values().map(|topic| topic.partitions.len()).sum();
-        (total > PARTITIONS_MAX as usize).then(|| format!("{total} partitions are too many"))
+        (total > (PARTITIONS_MAX + INTERNAL_PARTITIONS_MAX) as usize)
+            .then(|| format!("{total} partitions are too many"))
     }
 }

@@ -2,14 +2,16 @@
 
 use super::{ApplyResult, exists, ids_exhausted, not_found, not_now};
 use crate::cluster::catalogue::{
-    Catalogue, Placement, Replica, ReplicaState, Topic, TopicSettings,
+    Catalogue, INTERNAL, Placement, Replica, ReplicaState, Topic, TopicSettings,
 };
-use crate::cluster::check::{self, PARTITIONS_MAX};
+use crate::cluster::check::{self, INTERNAL_PARTITIONS_MAX, PARTITIONS_MAX};
 use crate::cluster::command::{Outcome, Rejection};
+use crate::cluster::internal_topics::QUEUE_SERVICE;
 use crate::cluster::placement::NodeLoads;
 use duramen_model::released_texts::NO_TOPIC;
 use duramen_model::{
-    DetailedReason, FIRST_TOPIC, Feature, NodeId, Offset, ReplicaId, TopicId, TopicName,
+    AUDIT_TOPIC, DetailedReason, FIRST_TOPIC, Feature, NodeId, Offset, ReplicaId, TopicId,
+    TopicName,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,7 +47,12 @@ impl Catalogue {
         check::check_replication_factor(replication_factor)?;
         check::check_topic_settings(settings, false, self.protocol)?;
         settings.check_together(None, self.protocol)?;
-        self.check_room(partitions)?;
+        let is_shared = match settings.0.get(INTERNAL) {
+            Some(service) => service != QUEUE_SERVICE,
+            None => name.as_str() == AUDIT_TOPIC && partitions == 1,
+        };
+        let has_reserve = is_shared && self.supports(Feature::InternalReserve);
+        self.check_room_with(partitions, if has_reserve { INTERNAL_PARTITIONS_MAX } else { 0 })?;
         let id = TopicId(self.last_topic.checked_add(1).ok_or_else(ids_exhausted)?);
         Ok(Topic {
             id,
@@ -155,11 +162,15 @@ impl Catalogue {
     /// # Errors
     /// Fails if the limit would be exceeded, or if `more` is 0.
     pub fn check_room(&self, more: u32) -> Result<(), Rejection> {
+        self.check_room_with(more, 0)
+    }
+
+    fn check_room_with(&self, more: u32, reserve: u32) -> Result<(), Rejection> {
         let has: u32 = self.topics.values().map(|topic| topic.partitions.len() as u32).sum();
         if more == 0 {
             return Err(Rejection::invalid("a topic needs at least one partition"));
         }
-        if more > PARTITIONS_MAX.saturating_sub(has) {
+        if more > (PARTITIONS_MAX + reserve).saturating_sub(has) {
             return Err(Rejection::invalid(format!(
                 "{more} more partitions are too many: there are {has}, and at most \
                  {PARTITIONS_MAX} in all topics together; `duramen topic delete` makes room, and \

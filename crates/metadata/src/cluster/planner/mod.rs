@@ -24,8 +24,9 @@ use super::catalogue::{Catalogue, Node, NodeState, Placement, Replica, ReplicaSt
 use super::command::Command;
 use super::overrides::PartitionPin;
 use super::placement::{NodeLoads, lost_without, rack};
+use super::restoring::RestoreStep;
 use super::view::{ClusterSnapshot, NodeView};
-use duramen_model::{GroupId, NodeId, TopicId};
+use duramen_model::{Feature, GroupId, NodeId, TopicId};
 use joint_changes::may_need_joined_step;
 use space::{DiskLoads, PartitionSizes};
 use std::borrow::Cow;
@@ -171,9 +172,21 @@ impl<'a> PlacementPlanner<'a> {
     pub fn next_step(&self, balance: &BalanceParameters) -> Option<Command> {
         self.next_node_removal()
             .or_else(|| self.catalogue.raise_shared_topic())
+            .or_else(|| self.unblock_restore())
             .or_else(|| self.partitions().find_map(|partition| self.repair(partition)))
             .or_else(|| self.separate_zones())
             .or_else(|| self.balance(balance))
+    }
+
+    /// Returns a command that lets a restore continue without a node that is down. The backup still has the records.
+    fn unblock_restore(&self) -> Option<Command> {
+        let mut down = self.inputs.snapshot.members().filter(|(_, node)| node.is_down());
+        let (node, _) = down.find(|(node, _)| {
+            let mut hidden = self.catalogue.restoring().flat_map(|(_, topic, _)| &topic.partitions);
+            hidden.any(|placement| placement.depends_on(*node))
+        })?;
+        let step = Command::Restore(RestoreStep::Unfill { node });
+        self.catalogue.supports(Feature::RestoreUnfill).then_some(step)
     }
 
     fn balance(&self, balance: &BalanceParameters) -> Option<Command> {

@@ -60,3 +60,28 @@ fn an_operator_cannot_choose_fewer_replicas_than_the_plan_would_set() {
         [Some(5), Some(5), Some(5), None]
     );
 }
+
+#[test]
+fn a_full_cluster_has_room_for_the_coordinators_only() {
+    let mut world = CatalogueHarness::of(1);
+    world.converge();
+    let catalogue = &mut world.catalogue;
+    catalogue
+        .apply(&create("wide", PARTITIONS_MAX - catalogue.partition_count() as u32, 1))
+        .unwrap();
+    let internal = |service: &str| Command::CreateTopic {
+        name: topic(service),
+        partitions: 8,
+        replication_factor: 3,
+        settings: TopicSettings([(INTERNAL.into(), service.into())].into()),
+    };
+    for (command, fits) in [
+        (create("more", 1, 1), false),
+        (internal(QUEUE_SERVICE), false),
+        (internal(GROUPS_SERVICE), true),
+        (internal(TRANSACTIONS_SERVICE), true),
+    ] {
+        assert_eq!(catalogue.apply(&command).is_ok(), fits, "{command:?}");
+    }
+    assert_eq!(catalogue.fault(), None);
+}

@@ -91,6 +91,25 @@ fn a_partition_whose_only_node_is_removed_is_filled_again() {
 }
 
 #[test]
+fn a_partition_whose_only_node_is_down_is_filled_again() {
+    let mut world = CatalogueHarness::of(3);
+    world.converge();
+    let catalogue = &mut world.catalogue;
+    catalogue.apply(&begin("one")).unwrap();
+    let id = catalogue.topics[&topic("orders")].id;
+    let fill = RestoreStep::Fill { topic: id, partition: 0, node: NodeId(2), start: Offset(0) };
+    catalogue.apply(&Command::Restore(fill)).unwrap();
+    let is_filled = |it: &Catalogue| it.topics[&topic("orders")].partitions[0].is_filled();
+    for (down, stays) in [(3, true), (2, false)] {
+        world.liveness.alive = (1..=3).filter(|node| *node != down).map(NodeId).collect();
+        for step in plan(catalogue, &world.liveness, 10) {
+            catalogue.apply(&step).unwrap();
+        }
+        assert_eq!((is_filled(catalogue), catalogue.fault()), (stays, None));
+    }
+}
+
+#[test]
 fn a_majority_of_the_replicas_is_enough_only_while_the_other_node_is_down() {
     let mut world = CatalogueHarness::of(3);
     world.converge();
