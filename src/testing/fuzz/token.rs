@@ -96,7 +96,7 @@ fn check_signed_claims(bytes: &[u8]) {
     let terms = RequiredTokenClaims::default();
     assert_eq!(sub.as_str(), Some(&*subject), "the name that it has");
     assert_eq!(iss.as_str(), Some(terms.issuer.as_str()), "of the issuer");
-    let is_for_us = |one: &Value| one.as_str() == Some(terms.audience.as_str());
+    let is_for_us = |one: &Value| one.as_str() == Some(terms.audiences[0].as_str());
     let one_of_many = || aud.as_array().is_some_and(|many| many.iter().any(is_for_us));
     assert!(is_for_us(&aud) || one_of_many(), "for the audience");
     let expires = (exp.as_f64().expect("a number of seconds") * 1000.0) as i64;

@@ -184,7 +184,7 @@ fn issue_invalid_token(subject: &'static str, chance: &mut Chance) -> Rc<Credent
     let mut issued_at = SystemClock::new().wall();
     match chance.below(3) {
         0 => claims.issuer.push_str("-other"),
-        1 => claims.audience.push_str("-other"),
+        1 => claims.audiences[0].push_str("-other"),
         _ => issued_at = Timestamp(issued_at.0 + LONG_VALIDITY.as_millis() as i64),
     }
     let token =
