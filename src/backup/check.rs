@@ -271,3 +271,26 @@ pub async fn check(
     }
     Ok(faults)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::sample::sample;
+
+    #[test]
+    fn hourly_backups_read_each_reused_file_once_a_day() {
+        const HOUR: u64 = 60 * 60;
+        let checksums = [0, 3_599, 3_600, 86_399, 86_400, u32::MAX];
+        let mut partitions = sample().partitions;
+        let file = partitions[0].files[0].clone();
+        partitions[0].files = checksums.map(|crc| StoredFile { crc, ..file.clone() }).into();
+        let listing = BackupDataFileListing(Vec::new());
+        let mut read = Vec::new();
+        for hour in 0..24 {
+            let turn = ReadBack::InTurn { from: 1_800_000_123 + hour * HOUR, seconds: HOUR };
+            read.extend(files_to_read(&listing, &partitions, turn).iter().map(|(_, it)| it.crc));
+        }
+        read.sort_unstable();
+        assert_eq!(read, checksums);
+    }
+}

@@ -242,3 +242,33 @@ fn sample(
         followers: followers.map(|one| (one.replica.node(), one.matched)).collect(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use duramen_metadata::cluster::{Command, NodeReport};
+
+    #[test]
+    fn an_upgrade_is_a_symptom_until_it_is_finished() {
+        let node = |protocol_max| NodeReport {
+            uuid: "uuid-1".into(),
+            name: "n1".into(),
+            rpc_addr: "127.0.0.1:1".into(),
+            gossip_addr: String::new(),
+            version: "1.0.0".into(),
+            protocol_min: 1,
+            protocol_max,
+            labels: BTreeMap::new(),
+        };
+        let mut catalogue = Catalogue::default();
+        for (command, expected) in [
+            (Command::Found { cluster_id: "c1".into(), node: node(1) }, None),
+            (Command::Register(node(2)), Some("unfinished_upgrade")),
+            (Command::RaiseProtocol { protocol: 2 }, None),
+        ] {
+            catalogue.apply(&command).unwrap();
+            let found = unfinished_upgrade(&catalogue).map(|symptom| symptom.kind.name);
+            assert_eq!(found, expected, "after {command:?}");
+        }
+    }
+}

@@ -1,10 +1,13 @@
 // A cluster stays one cluster, with the replicas that its topics ask for.
 
 use super::{at, ends, records, refused};
+use crate::frontends::kafka::Client;
 use crate::harness::binary::{Binary, serve};
 use crate::harness::cluster::BinaryCluster;
 use crate::harness::kill::can_kill;
 use duramen::testing::{Cluster, TestNode, until};
+use duramen_api::partition::PartitionApi;
+use kafka_protocol::messages::{ApiVersionsRequest, DeleteTopicsRequest, TopicName};
 use serde_json::Value;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -112,13 +115,43 @@ fn a_read_without_a_leader_fails_unless_it_may_be_stale() {
     let address = cluster.node(3).rpc_addr();
     at(&address, "produce log one");
     let replica = cluster.node(3).log().clone();
-    until("the follower has the record", || {
-        duramen_api::partition::PartitionApi::high_watermark(&replica).0 == 1
-    });
+    until("the follower has the record", || replica.high_watermark().0 == 1);
     cluster.crash(1);
     cluster.crash(2);
     assert_eq!(ends(0, &format!("consume log --stale --addr {address}")), "one");
     ends(75, &format!("consume log --addr {address}"));
+}
+
+#[test]
+fn a_list_of_groups_fails_if_a_node_does_not_respond() {
+    let mut cluster = Cluster::start(3);
+    let address = cluster.node(1).rpc_addr();
+    at(&address, "group list");
+    cluster.crash(3);
+    let told = ends(75, &format!("group list --addr {address}"));
+    assert!(told.contains("groups may be missing"), "{told}");
+}
+
+#[test]
+fn the_replicas_of_a_new_table_start_at_the_same_offset() {
+    let mut cluster = Cluster::start(2);
+    let limit = Some("128KiB".parse().unwrap());
+    cluster.admit(cluster.builder().settings(|it| it.log.retention_bytes = limit).start());
+    let address = cluster.node(1).rpc_addr();
+    at(&address, "topic create users --replication-factor 3 --set segment_bytes_max=64KiB");
+    cluster.until_healthy();
+    for key in 0..12 {
+        at(&address, &format!("produce users -k {key} {}", "x".repeat(40_000)));
+    }
+    let starts = || [1, 2, 3].map(|it| cluster.node(it).partition("users", 0).start_offset().0);
+    until("only the third node has deleted records", || {
+        starts().map(|it| it > 0) == [false, false, true]
+    });
+    at(&address, "topic alter users --set cleanup=compact --set key_index=true --yes");
+    until("all replicas have the same start", || {
+        let [first, second, third] = starts();
+        first == third && second == third
+    });
 }
 
 #[test]
@@ -155,6 +188,32 @@ fn a_late_deletion_spares_a_newer_topic_of_the_same_name() {
     }
     duramen::testing::block_on(control.change(Command::DeleteTopicById { name, id })).unwrap_err();
     assert_eq!(records(&address, "orders").len(), 1);
+}
+
+#[test]
+fn a_paused_node_drops_a_deletion_whose_client_has_left() {
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = BinaryCluster::start(directory.path(), 3, &[]);
+    let (other, paused) = (cluster.nodes().next().unwrap(), cluster.nodes().last().unwrap());
+    let signal = |name: &str| {
+        let sent = Command::new("kill").args([name, &paused.pid().to_string()]).status();
+        assert!(sent.unwrap().success());
+    };
+    at(&paused.rpc, "topic create orders");
+    duramen::testing::block_on(async {
+        let mut client = Client::connect(paused.kafka.parse().unwrap()).await;
+        client.ask(0, &ApiVersionsRequest::default()).await;
+        signal("-STOP");
+        let request = DeleteTopicsRequest::default().with_timeout_ms(60_000);
+        client.send(4, 1, &request.with_topic_names(vec![TopicName("orders".into())])).await;
+    });
+    at(&other.rpc, "topic delete orders --yes");
+    at(&other.rpc, "topic create orders");
+    signal("-CONT");
+    // The node has had the deletion for longer than this request.
+    at(&paused.rpc, "topic create later");
+    at(&paused.rpc, "produce orders one");
+    assert_eq!(records(&other.rpc, "orders").len(), 1);
 }
 
 #[test]

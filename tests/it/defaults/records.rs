@@ -2,7 +2,7 @@
 
 use super::{at, ends, records, refused};
 use crate::frontends::kafka::Client;
-use crate::harness::binary::{Binary, http};
+use crate::harness::binary::{Binary, http, run};
 use crate::harness::{client_at, one_record};
 use duramen::testing::{Cluster, TestNode, block_on};
 use duramen_client::partition_of_key;
@@ -69,6 +69,17 @@ fn a_stream_stores_nothing_after_a_rejection_even_at_a_follower() {
         );
     }
     assert_eq!(records(&cluster.node(1).rpc_addr(), "short").len(), 0);
+}
+
+#[test]
+fn records_that_stay_encoded_because_the_registry_is_down_are_a_failure() {
+    let [node, registry] = [TestNode::start(), TestNode::start()];
+    let address = node.rpc_addr().to_string();
+    assert!(run(&["produce", "log", "--addr", &address], b"\0\0\0\0\x01\0\n").status.success());
+    let url = format!("http://{}", registry.http_addr());
+    let _stopped = registry.stop();
+    let told = ends(75, &format!("consume log --decode --registry {url} --addr {address}"));
+    assert!(told.contains("without being decoded"), "{told}");
 }
 
 #[test]

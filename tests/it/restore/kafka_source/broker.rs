@@ -61,6 +61,8 @@ pub struct Group {
     pub offset: Option<i64>,
     /// An open transaction holds an offset.
     pub is_pending: bool,
+    /// It is listed as a share group.
+    pub is_share: bool,
     /// The user may not describe it.
     pub is_hidden: bool,
 }
@@ -265,8 +267,10 @@ impl State {
     fn list_groups(&self) -> ListGroupsResponse {
         let listed =
             self.groups.iter().filter(|(_, it)| self.may_describe_cluster || !it.is_hidden);
-        let listed =
-            listed.map(|(name, _)| ListedGroup::default().with_group_id(GroupId(text(name))));
+        let listed = listed.map(|(name, group)| {
+            let protocol = text(if group.is_share { "share" } else { "" });
+            ListedGroup::default().with_group_id(GroupId(text(name))).with_protocol_type(protocol)
+        });
         ListGroupsResponse::default().with_groups(listed.collect())
     }
 

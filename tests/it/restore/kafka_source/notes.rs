@@ -67,6 +67,15 @@ fn a_restore_needs_a_final_copy_that_no_later_attempt_has_put_in_doubt() {
 }
 
 #[test]
+fn a_final_copy_leaves_a_share_group_behind_only_by_force() {
+    let migration = Migration::new();
+    migration.broker.state().group("workers").is_share = true;
+    ends(&migration.copy(""), 0, "the share group workers");
+    crate::defaults::refused(&migration.copy("--final"), "would skip its backlog");
+    ends(&migration.copy("--final --force"), 0, "the share group workers");
+}
+
+#[test]
 fn a_topic_of_kafka_never_becomes_the_audit_log() {
     let migration = Migration::new();
     migration.broker.state().create("_audit").append(0, &["not a line of the audit log"]);

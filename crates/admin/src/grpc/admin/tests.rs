@@ -267,6 +267,23 @@ async fn a_topic_is_created_described_altered_and_deleted() {
 }
 
 #[tokio::test]
+async fn a_deletion_names_the_topic_that_existed_when_it_was_requested() {
+    let cluster = all_alive();
+    for number in 1..=3 {
+        let upgraded = NodeReport { protocol_max: PROTOCOL, ..node_self(number) };
+        cluster.control.apply(&Command::Register(upgraded)).unwrap();
+    }
+    cluster.control.apply(&Command::RaiseProtocol { protocol: PROTOCOL }).unwrap();
+    cluster.service.create_topic(create("orders")).await.unwrap();
+    let name = topic_name("orders").unwrap();
+    let deletion = crate::topic_deletion::command(&*cluster.control, name, Duration::from_secs(10));
+    let deletion = deletion.await.unwrap();
+    cluster.control.apply(&deletion).unwrap();
+    cluster.service.create_topic(create("orders")).await.unwrap();
+    assert!(cluster.control.apply(&deletion).is_err(), "the new topic was deleted");
+}
+
+#[tokio::test]
 async fn an_invalid_request_is_refused_with_advice() {
     let cluster = all_alive();
     let twice = cluster.service.create_topic(create("log")).await.unwrap_err();
