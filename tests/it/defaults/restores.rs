@@ -2,6 +2,7 @@
 
 use super::{at, ends, records, refused};
 use crate::harness::binary::{Binary, run};
+use crate::harness::slow_link::SlowLink;
 use duramen::testing::{TestNode, until, until_ok};
 use serde_json::Value;
 use std::path::{Path, PathBuf};
@@ -159,6 +160,10 @@ fn a_backup_never_has_progress_without_its_data() {
     let cluster = duramen::testing::Cluster::start(3);
     let address = cluster.node(1).rpc_addr();
     at(&address, "topic create chain --partitions 6");
+    cluster.until_healthy();
+    // The first node reports its offsets later than the others, so that the writer has time to get between them.
+    let link = SlowLink::to(&address.to_string());
+    link.delay(std::time::Duration::from_millis(100));
     // Each record is written after the previous one is acknowledged, so a backup must hold a prefix of them.
     let writer = duramen::testing::runtime().spawn(async move {
         let mut log = crate::harness::client_at(address).await;
@@ -172,8 +177,8 @@ fn a_backup_never_has_progress_without_its_data() {
     });
     let store = duramen_store::Location::parse(&url.to_string()).unwrap();
     let store = duramen_store::Store::open(&store, &Default::default()).unwrap();
-    for _ in 0..10 {
-        at(&address, &format!("backup create {url}"));
+    for _ in 0..3 {
+        at(&link.addr, &format!("backup create {url}"));
         let store = store.clone();
         let newest =
             duramen::testing::block_on(async move { duramen::backup::open(&store, None).await });
