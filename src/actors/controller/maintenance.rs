@@ -440,8 +440,23 @@ mod tests {
         }
     }
 
-    /// Returns the replayed log of a cluster that one node has just founded.
-    fn founded_cluster() -> CatalogueLogReplayer {
+    /// Accepts every request, and does nothing.
+    #[derive(Debug)]
+    struct IdleReplicas;
+
+    impl ReplicaControl for IdleReplicas {
+        fn desire(&self, _: GroupId, _: Vec<ReplicaId>) -> Result<(), String> {
+            Ok(())
+        }
+
+        fn transfer(&self, _: GroupId, _: Option<ReplicaId>) -> Result<(), String> {
+            Ok(())
+        }
+    }
+
+    /// Returns the replayed log of a cluster that one node has founded with protocol 1. That node now supports
+    /// `protocol_max`.
+    fn founded_cluster(protocol_max: u32) -> CatalogueLogReplayer {
         let node = NodeReport {
             uuid: "uuid-1".into(),
             name: "n1".into(),
@@ -452,26 +467,35 @@ mod tests {
             protocol_max: 1,
             labels: BTreeMap::new(),
         };
-        let command = Command::Found { cluster_id: "c1".into(), node };
-        let record = CatalogueRecord::Command { command, absent: Vec::new(), by: None };
+        let restarted = Command::Register(NodeReport { protocol_max, ..node.clone() });
+        let commands = [Command::Found { cluster_id: "c1".into(), node }, restarted];
         let mut replay = CatalogueLogReplayer::from(Offset(0));
-        replay.apply_record(Offset(0), &record.encode()).unwrap();
+        for (offset, command) in (0..).zip(commands) {
+            let record = CatalogueRecord::Command { command, absent: Vec::new(), by: None };
+            replay.apply_record(Offset(offset), &record.encode()).unwrap();
+        }
         replay
     }
 
     fn maintenance_of_founder() -> ClusterMaintenanceTask {
+        maintenance_of(&founded_cluster(1), Arc::new(NoCalls))
+    }
+
+    fn maintenance_of(
+        replay: &CatalogueLogReplayer,
+        acts: Arc<dyn ReplicaControl>,
+    ) -> ClusterMaintenanceTask {
         let logger = Logger::root(slog::Discard, slog::o!());
         // This handle has no replica of the controller's log, so it never catches up.
         let control = Control::new(ControlParts {
             leadership: Arc::default(),
             presence: PresenceBoard::default(),
             calls: Arc::new(NoCalls),
-            acts: Arc::new(NoCalls),
+            acts,
             clock: Arc::new(SystemClock::new()),
             logger: logger.clone(),
         });
-        let replay = founded_cluster();
-        control.publish(&replay, replay.catalogue().cloned().map(Arc::new), Vec::new());
+        control.publish(replay, replay.catalogue().cloned().map(Arc::new), Vec::new());
         assert!(control.catalogue().is_founded());
         ClusterMaintenanceTask::new(control, logger)
     }
@@ -520,6 +544,22 @@ mod tests {
         maintenance.confirmed_term = Some(Term(1));
         maintenance.run_round(Duration::ZERO, &MaintenanceOptions::default()).await;
         assert!(maintenance.last_empty_plan.is_none(), "placement was planned");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_upgrade_does_not_finish_by_itself() {
+        let mut maintenance = maintenance_of(&founded_cluster(2), Arc::new(IdleReplicas));
+        assert_eq!(maintenance.control.catalogue().protocol_to_raise(), Some(2));
+        elect(&maintenance.control);
+        maintenance.confirmed_term = Some(Term(3));
+        for day in [0, 1, 2, 30] {
+            let now = Duration::from_secs(day * 24 * 60 * 60);
+            maintenance.run_round(now, &MaintenanceOptions::default()).await;
+            assert!(
+                maintenance.last_empty_plan.take().is_some(),
+                "a change was proposed on day {day}"
+            );
+        }
     }
 
     #[test]
