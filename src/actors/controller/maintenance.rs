@@ -548,10 +548,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_upgrade_does_not_finish_by_itself() {
-        let mut maintenance = maintenance_of(&founded_cluster(2), Arc::new(IdleReplicas));
+        let mut replay = founded_cluster(2);
+        let mut maintenance = maintenance_of(&replay, Arc::new(IdleReplicas));
         assert_eq!(maintenance.control.catalogue().protocol_to_raise(), Some(2));
         elect(&maintenance.control);
         maintenance.confirmed_term = Some(Term(3));
+        // Store the leader's report, for which each round would otherwise wait.
+        let control = maintenance.control.clone();
+        let command =
+            Command::GroupsAre { groups: changed_group_reports(&control, &control.catalogue()) };
+        let record = CatalogueRecord::Command { command, absent: Vec::new(), by: None };
+        replay.apply_record(Offset(2), &record.encode()).unwrap();
+        control.publish(&replay, replay.catalogue().cloned().map(Arc::new), Vec::new());
         for day in [0, 1, 2, 30] {
             let now = Duration::from_secs(day * 24 * 60 * 60);
             maintenance.run_round(now, &MaintenanceOptions::default()).await;

@@ -222,6 +222,24 @@ def check_certificates() -> None:
     assert restarts() == before
 
 
+def check_trusted_cas() -> None:
+    """A CA that is added to the ConfigMap is trusted without a restart, beside the one that issued the Secrets."""
+    cas = {"metadata": {"name": "cas"}, "data": {"ca.crt": Path(CA).read_text()}}
+    api("POST", f"{CORE}/configmaps", cas)
+    roll_out("--set=tls.caConfigMap=cas")
+    run(DURAMEN, "tls", "init", "--dir=next-ca")
+    run(DURAMEN, "tls", "client", "admin", "--dir=next-ca")
+    both = Path(CA).read_text() + Path("next-ca/ca.pem").read_text()
+    Path("next-ca/clients/admin/ca.pem").write_text(both)
+    request = [DURAMEN, "topic", "list", "--tls-dir=next-ca/clients/admin"]
+    assert not succeeds(*request)
+    before = pods()
+    api("PATCH", f"{CORE}/configmaps/cas", {"data": {"ca.crt": both}})
+    until("the next CA is trusted", lambda: succeeds(*request))
+    until_whole()
+    assert pods() == before
+
+
 def check_lost_volume() -> None:
     run("kubectl", "delete", "pvc/data-duramen-0", "pod/duramen-0")
     until("the empty node is refused", lambda: succeeds("sh", "-c", "kubectl logs duramen-0 | grep 'belongs to node'"))
@@ -313,6 +331,7 @@ def main() -> None:
             "listeners": check_listeners,
             "admin-commands": check_admin_commands,
             "certificates": check_certificates,
+            "trusted-cas": check_trusted_cas,
         }
     steps["pod-services"] = lambda: check_pod_services(load)
     run_steps(steps, CHOSEN)
