@@ -93,10 +93,8 @@ fn a_client_can_neither_fence_nor_use_nor_see_the_id_of_another() {
 fn a_deny_hides_an_id_and_a_group_from_a_client_that_may_describe_everything() {
     let issuer = Issuer::new();
     let node = TestNode::builder().settings(issuer.trusted()).start();
-    issuer.enforce(
-        node.rpc_addr(),
-        "p, carol, *, describe\np, carol, transaction:*, Describe\np, carol, transaction:b, Describe, deny",
-    );
+    issuer
+        .enforce(node.rpc_addr(), "p, carol, *, describe\np, carol, transaction:b, Describe, deny");
     let root = &mut signed_in(&issuer, &node, "root");
     started(root, "a").add_group(root).unwrap();
     started(root, "b");

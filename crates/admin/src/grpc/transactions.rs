@@ -65,7 +65,12 @@ impl pb::transactions_server::Transactions for TransactionsService {
         let may_abort = id.is_some() && auth.may(Action::Admin, ANYONE);
         let scope = scope(&auth, coordinator.is_some())?;
         let sees_all = scope == CoordinatorQueryScope::Here || may_abort;
-        if let Some(id) = id.as_ref().filter(|_| !sees_all) {
+        // An operator needs no ACL for each id, but a deny still hides one.
+        let is_operator =
+            !sees_all && auth.permits(&[Action::Describe], ANYONE).map_err(Refusal::from)?;
+        let is_shown =
+            |id: &str| is_operator && !auth.is_denied(Action::Describe, Named::Transaction, id);
+        if let Some(id) = id.as_ref().filter(|id| !sees_all && !is_shown(id)) {
             auth.check_named(Action::Describe, Named::Transaction, id).map_err(Refusal::from)?;
         }
         let phases = states.iter().map(|name| phase_named(name)).collect::<Option<_>>();
@@ -82,7 +87,9 @@ impl pb::transactions_server::Transactions for TransactionsService {
         if !sees_all {
             let mut visible = Vec::new();
             for it in found {
-                if auth.may_see_transactional_id(&it.id, &it.owner).map_err(Refusal::from)? {
+                if is_shown(&it.id)
+                    || auth.may_see_transactional_id(&it.id, &it.owner).map_err(Refusal::from)?
+                {
                     visible.push(it);
                 }
             }

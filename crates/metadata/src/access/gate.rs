@@ -4,7 +4,7 @@
 use super::acl::{AclResourceType, Named};
 use super::action::Action;
 use super::evaluator::Evaluator;
-use super::policy::{ANYONE, SUBJECT_BYTES_MAX, TOPIC_BYTES_MAX, is_subject};
+use super::policy::{ANYONE, Effect, SUBJECT_BYTES_MAX, TOPIC_BYTES_MAX, is_subject};
 use super::released::ReleasedRules;
 use arc_swap::{ArcSwap, Guard};
 use duramen_model::released_texts::NOT_PERMITTED;
@@ -496,6 +496,20 @@ impl Gate {
             return Ok(());
         }
         Err(state.denied(caller, action, &named.object(name)))
+    }
+
+    /// Returns whether an ACL explicitly denies the caller `action` on a consumer group or a transactional id.
+    pub fn denies_named(&self, caller: &Caller, action: Action, named: Named, name: &str) -> bool {
+        let state = self.effective_state();
+        let Some(subject) = caller.subject.as_deref().filter(|_| !state.is_open) else {
+            return false;
+        };
+        let denies = |policy: &PolicyState| {
+            matches!(policy, PolicyState::InForce(rules)
+                if rules.named_effect(subject, action, named, name) == Some(Effect::Deny))
+        };
+        let policies = &state.policies;
+        !policies.has_admin(subject) && (denies(&policies.cluster) || denies(&policies.files))
     }
 
     /// Returns whether the cluster's policy admits only chosen clients to a consumer group or transactional id.

@@ -62,6 +62,12 @@ impl CallerAuthorizer {
         authenticator.gate.check_named(&caller, action, named, name)
     }
 
+    /// Returns whether an ACL explicitly denies the caller `action` on a consumer group or a transactional id.
+    pub fn is_denied(&self, action: Action, named: Named, name: &str) -> bool {
+        let gate = self.authenticator.as_ref().map(|authenticator| &authenticator.gate);
+        gate.is_some_and(|gate| gate.denies_named(&self.caller, action, named, name))
+    }
+
     /// Returns whether the client may see a transactional id. It may see its own ids, those that an ACL grants it, and
     /// all ids if it may describe the cluster.
     ///
