@@ -1,11 +1,11 @@
-//! Segment syncs and checkpoints that run on another thread while the log's writer continues to append.
+//! Segment syncs, checkpoints and deletions that run on another thread while the log's writer continues to append.
 //!
-//! Each has three steps: the writer captures a position (`begin_*`), any thread does the disk I/O (`run`), and the writer
+//! The first two have three steps: the writer captures a position (`begin_*`), any thread does the disk I/O (`run`), and the writer
 //! adopts the result (`finish_*`). The result covers only the captured position.
 
 use super::cancellable_write::CancellableWrite;
 use super::checkpoint::{DurableLogPosition, LogRecoveryCheckpoint};
-use super::commit_log::{Log, sync_failed};
+use super::commit_log::{Log, sync_failed, write_failed};
 use super::control::{InjectedLogBug, is_injected};
 use super::disk::{Disk, DiskFile};
 use super::error::LogError;
@@ -13,6 +13,7 @@ use super::health::LogHealth;
 use super::index::SegmentIndex;
 use super::journal::PerLogJournalHandle;
 use super::segment::Segment;
+use super::space::SpaceAccount;
 use duramen_metadata::coverage_point;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
@@ -50,6 +51,28 @@ pub(crate) struct CheckpointWrite {
 pub(super) struct PendingCheckpoint {
     pub content: LogRecoveryCheckpoint,
     pub write: Arc<CancellableWrite>,
+}
+
+/// The deletion of segments that lie before the start in the log's checkpoint. If it is cut short, recovery completes it.
+pub(crate) struct SegmentRemoval {
+    pub(super) disk: Arc<dyn Disk>,
+    pub(super) space: Arc<SpaceAccount>,
+    pub(super) directory: PathBuf,
+    pub(super) segments: Vec<Arc<Segment>>,
+}
+
+impl SegmentRemoval {
+    /// Deletes the segments' files for as long as `is_wanted` holds. Blocks on disk I/O.
+    pub fn run(self, is_wanted: impl Fn() -> bool) -> Result<(), LogError> {
+        let Self { disk, space, directory, segments } = self;
+        for segment in segments.into_iter().take_while(|_| is_wanted()) {
+            Segment::remove_files(disk.as_ref(), &directory, segment.base)
+                .map_err(|source| write_failed("removal", &segment.path, source))?;
+        }
+        disk.sync_dir(&directory).map_err(|source| sync_failed(&directory, source))?;
+        space.note_removal();
+        Ok(())
+    }
 }
 
 impl SegmentSync {

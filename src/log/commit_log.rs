@@ -109,6 +109,8 @@ pub struct Log {
     pub(super) journal_membership: Option<PerLogJournalHandle>,
     /// The last entry that may be removed from the front of the log.
     pub(super) removable_index: RaftIndex,
+    /// The removed segments whose files still exist, or `None` if files are deleted at once.
+    pub(super) deferred_removals: Option<Vec<Arc<Segment>>>,
     pub(super) health: Arc<LogHealth>,
 }
 
@@ -184,6 +186,7 @@ impl Log {
             encoder: FrameEncoder::new(ready.identity),
             journal_membership: None,
             removable_index: RaftIndex(u64::MAX),
+            deferred_removals: None,
             health: Arc::default(),
         };
         Ok((log, recovered))

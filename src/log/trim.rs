@@ -6,6 +6,7 @@
 //! The checkpoint is updated before anything is removed. After a crash, recovery therefore does not report the removed
 //! records as lost, and the log's start offset never moves backwards.
 
+use super::background::SegmentRemoval;
 use super::checkpoint::{DurableLogPosition, LogRecoveryCheckpoint};
 use super::commit_log::{ActiveSegment, Log, sync_failed, write_failed};
 use super::early_roll::is_surplus_segment;
@@ -17,10 +18,13 @@ use super::seek::{legacy_newest_timestamp, times_of};
 use super::segment::{Segment, SegmentEndPosition, SegmentFileKind};
 use super::space::Priority;
 use super::time_index::TimeIndex;
-use duramen_metadata::coverage_point;
+use duramen_metadata::{coverage_point, knob};
 use duramen_model::{Offset, RaftIndex, Timestamp};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+
+/// The maximum number of segments whose files are deleted while appends wait.
+const REMOVED_AT_ONCE_MAX: usize = 16;
 
 /// What one run of retention goes by, besides the log's limits.
 #[derive(Debug, Clone, Copy)]
@@ -221,9 +225,9 @@ impl Log {
     fn count_to_drop(&self, inputs: RetentionInputs, committed: Offset) -> (usize, u32) {
         let segments = self.view.segments.load_full();
         let mut size = self.view.size_bytes();
-        let mut count = 0;
-        let mut unread = Vec::new();
-        for (position, segment) in segments[..segments.len() - 1].iter().enumerate() {
+        // For each segment at the start that may go, whether that is certain.
+        let mut candidates = Vec::new();
+        for segment in &segments[..segments.len() - 1] {
             let extent = segment.extent();
             if !self.may_remove(segment, committed) {
                 break;
@@ -242,16 +246,18 @@ impl Log {
             } else {
                 inputs.now.map_or(Some(false), |now| self.is_expired(segment, now))
             };
-            match is_removable {
-                Some(false) => break,
-                // The last segment to remove must be readable, because the log has to remember its last entry's term.
-                Some(true) if locate(segment, segment.last_index()).is_ok() => count = position + 1,
-                Some(true) | None => unread.push(position),
+            if is_removable == Some(false) {
+                break;
             }
+            candidates.push((segment, is_removable.is_some()));
             size -= extent.bytes;
         }
-        let unjudged = unread.iter().filter(|position| **position >= count).count() as u32;
-        (count, unjudged)
+        // The last segment to remove must be readable, because the log has to remember its last entry's term.
+        let last = candidates.iter().rposition(|(segment, is_certain)| {
+            *is_certain && locate(segment, segment.last_index()).is_ok()
+        });
+        let count = last.map_or(0, |position| position + 1);
+        (count, (candidates.len() - count) as u32)
     }
 
     /// Returns whether all of a segment's records are older than the retention time, or `None` if their timestamps
@@ -312,16 +318,31 @@ impl Log {
         self.previous_term = removed.previous_term;
         self.view.set_start(removed.log_start);
         self.view.segments.store(Arc::new(rest.to_vec()));
-        for segment in gone {
-            removed.bytes += segment.extent().bytes;
-            Segment::remove_files(self.disk.as_ref(), &self.directory, segment.base)
-                .map_err(|source| write_failed("removal", &segment.path, source))?;
+        removed.bytes = gone.iter().map(|segment| segment.extent().bytes).sum();
+        let mut now = gone.to_vec();
+        if let Some(deferred) = &mut self.deferred_removals {
+            let count = knob!("retention.removed-at-once", REMOVED_AT_ONCE_MAX, [1]);
+            deferred.extend(now.drain(count.min(now.len())..));
         }
-        self.disk
-            .sync_dir(&self.directory)
-            .map_err(|source| sync_failed(&self.directory, source))?;
-        self.space.note_removal();
+        self.removal_of(now).run(|| true)?;
         Ok(removed)
+    }
+
+    /// From now on, a removal of many segments leaves most of their files to [`Log::take_deferred_removal`].
+    pub(crate) fn defer_removals(&mut self) {
+        self.deferred_removals.get_or_insert_default();
+    }
+
+    /// Ends [`Log::defer_removals`], and returns the work that is left.
+    pub(crate) fn take_deferred_removal(&mut self) -> Option<SegmentRemoval> {
+        let segments = self.deferred_removals.take().filter(|segments| !segments.is_empty())?;
+        Some(self.removal_of(segments))
+    }
+
+    fn removal_of(&self, segments: Vec<Arc<Segment>>) -> SegmentRemoval {
+        let disk = Arc::clone(&self.disk);
+        let space = Arc::clone(&self.space);
+        SegmentRemoval { disk, space, directory: self.directory.clone(), segments }
     }
 
     /// Writes the checkpoint that must precede the removal of the segments in `obsolete`.

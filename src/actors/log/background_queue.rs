@@ -10,7 +10,7 @@ const BACKGROUND_THREADS_MAX: usize = THREADS_MAX / 2;
 pub(super) type BackgroundTask = Box<dyn FnOnce() + Send>;
 
 /// The background tasks that wait for a thread. A log requests a checkpoint or a sync only after its previous one has
-/// finished, which bounds the queue.
+/// finished, and a deletion only after a checkpoint, which bounds the queue.
 #[derive(Default)]
 pub(super) struct BackgroundQueue {
     urgent_tasks: VecDeque<BackgroundTask>,

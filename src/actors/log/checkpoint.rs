@@ -194,7 +194,7 @@ impl OpenLogWithJobState {
 
     /// Runs `task` beside the log's jobs, unless the actor stops first. A restarted log waits for the task at the fence,
     /// and the replica's deletion waits for its thread guard.
-    fn run_in_background(
+    pub(super) fn run_in_background(
         &self,
         work: Work,
         task: impl FnOnce(&LogWorker) -> Result<(), LogError> + Send + 'static,

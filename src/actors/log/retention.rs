@@ -33,7 +33,14 @@ impl OpenLogWithJobState {
         if let Some(removal) = plan.removal
             && !self.cold.is_held()
         {
-            done.retention_target = self.remove_old(removal)?;
+            self.log.defer_removals();
+            let target = self.remove_old(removal);
+            if let Some(files) = self.log.take_deferred_removal() {
+                self.run_in_background(Work::Checkpoint, |worker| {
+                    files.run(|| !worker.reports.is_actor_stopped())
+                });
+            }
+            done.retention_target = target?;
             done.closing_times.clone_from(&self.closing_times);
         } else {
             done.is_held_by_backup = true;

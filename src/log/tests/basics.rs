@@ -264,6 +264,28 @@ fn retention_by_bytes_keeps_what_is_not_committed_and_the_active_segment() {
 }
 
 #[test]
+fn a_long_removal_ends_beside_appends_or_at_the_next_start() {
+    for is_cut_short in [false, true] {
+        let (disk, mut log, mut model) = filled(400);
+        let stored = || files_of(&disk).keys().filter(|name| name.ends_with(".store")).count();
+        let before = stored();
+        log.defer_removals();
+        log.truncate_before(Offset(u64::MAX)).unwrap();
+        let removal = log.take_deferred_removal().unwrap();
+        assert_eq!((log.view().segments(), stored()), (1, before - 16));
+        model.start = (log.log_start().0, log.log_start().0);
+        log.append(&[model.propose(3, 100)]).unwrap();
+        removal.run(|| !is_cut_short).unwrap();
+        if is_cut_short {
+            log.close().unwrap();
+            log = open(&disk, &small()).unwrap().0;
+        }
+        assert_eq!(stored(), log.view().segments());
+        model.check(&log).unwrap();
+    }
+}
+
+#[test]
 fn retention_by_age_removes_segments_whose_newest_record_is_too_old() {
     let options = LogOptions {
         retention_age_max: Some(Duration::from_secs(60)),
