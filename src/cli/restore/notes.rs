@@ -1,6 +1,7 @@
 //! The warnings that an operator sees before a restore: how current the backup is, and which manual steps remain for
 //! its topics.
 
+use crate::cli::backup::failure::backup_failure;
 use crate::cli::store_flags::note;
 use duramen::backup::kafka::{KafkaBackupKind, SCHEMAS_TOPIC};
 use duramen::backup::{self, Manifest};
@@ -14,13 +15,16 @@ use duramen_store::Store;
 /// # Errors
 /// `newest` is a final copy of Kafka. It is no longer known to be final, since Kafka may have received records since.
 pub(super) async fn check_later_attempt(store: &Store, newest: &Manifest) -> Result<(), Failure> {
-    // Ignore store errors here, because the restore itself reports them.
-    let Ok(Some(later)) = backup::unfinished_after(store, &newest.name).await else {
-        return Ok(());
+    let is_final = KafkaBackupKind::of(newest) == Some(KafkaBackupKind::Final);
+    let later = match backup::unfinished_after(store, &newest.name).await {
+        Ok(Some(later)) => later,
+        Err(error) if is_final => return Err(backup_failure(error)),
+        // A warning is not worth a failure.
+        Ok(None) | Err(_) => return Ok(()),
     };
     let attempt = format!("the later backup {later} has failed or is still running");
     let taken = Timestamp(newest.taken_ms).rfc3339();
-    if KafkaBackupKind::of(newest) == Some(KafkaBackupKind::Final) {
+    if is_final {
         return Err(Failure::new(FailureClass::BadInput, attempt)
             .cause(format!("the final copy lacks whatever Kafka has received since {taken}"))
             .advice(format!(

@@ -231,6 +231,13 @@ test("read every partition and reset a group from either node", async ({ page, n
     expect(positions()).toEqual([201, 200, 200]);
   }
 
+  nodes.run("group delete billing --yes");
+  nodes.run("group reset billing --topic orders:0 --to 500");
+  await press("Reset offsets");
+  await page.getByLabel("Topic").selectOption("orders");
+  await preview("The end");
+  await sees("read 0 records again and skip 2,500");
+
   await page.goto(`${nodes.urls[1]}#/records?topic=orders&live=1`);
   await sees("50 shown");
   for (const partition of [0, 1, 2]) {

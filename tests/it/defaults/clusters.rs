@@ -2,7 +2,7 @@
 
 use super::{at, ends, records, refused};
 use crate::frontends::kafka::Client;
-use crate::harness::binary::{Binary, serve};
+use crate::harness::binary::{Binary, run, serve};
 use crate::harness::cluster::BinaryCluster;
 use crate::harness::kill::can_kill;
 use duramen::testing::{Cluster, TestNode, until};
@@ -130,6 +130,19 @@ fn a_list_of_groups_fails_if_a_node_does_not_respond() {
     cluster.crash(3);
     let told = ends(75, &format!("group list --addr {address}"));
     assert!(told.contains("groups may be missing"), "{told}");
+}
+
+#[test]
+fn a_list_of_groups_is_complete_once_they_have_left_a_dead_node() {
+    let mut cluster = Cluster::start(3);
+    let address = cluster.node(1).rpc_addr();
+    at(&address, "group reset billing --topic log --to start");
+    cluster.until_healthy();
+    cluster.crash(3);
+    until("the list is complete", || {
+        let listed = run(&["group", "list", "--addr", &address.to_string()], b"");
+        listed.status.success() && String::from_utf8(listed.stdout).unwrap().contains("billing")
+    });
 }
 
 #[test]

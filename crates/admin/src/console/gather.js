@@ -96,17 +96,18 @@ export async function partitionsOf({ name, partitions }, prefersLeaders = false)
 export async function allGroups(cluster) {
   /** @type {string[]} */
   const missing = [];
+  const offsets = cluster.topics.find(({ name }) => name === OFFSETS_TOPIC);
   const lists = cluster.nodes.map(async ({ id: node }) => {
     const parts = [];
     try {
       for await (const part of stream("Groups/ListGroups", {}, { node })) parts.push(part);
     } catch (error) {
       const { message } = /** @type {Error} */ (error);
-      missing.push(`${parts.length ? "Some" : "The"} groups of ${nodeName(cluster, node)} are missing: ${message}`);
+      if (offsets?.partitions.some(({ leader }) => leader === node) ?? true)
+        missing.push(`Groups of ${nodeName(cluster, node)} may be missing: ${message}`);
     }
     return parts.flatMap(({ groups }) => groups.map((group) => ({ ...group, node })));
   });
-  const offsets = cluster.topics.find(({ name }) => name === OFFSETS_TOPIC);
   if (offsets?.partitions.some(({ leader }) => !leader)) {
     missing.push("Groups without a coordinator are missing: a partition with their offsets has no leader.");
   }

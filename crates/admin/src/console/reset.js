@@ -3,7 +3,7 @@
 
 /** @import {FetchRequest, GroupDescription, GroupPartition, MetadataTopic} from "duramen" */
 /** @import {Asking} from "./widgets.js" */
-/** @typedef {{topic: string, partition: number, before?: number, offset: number, end: number}} Move */
+/** @typedef {{topic: string, partition: number, before?: number, offset: number, start: number, end: number}} Move */
 import { call } from "./api.js";
 import { h } from "./dom.js";
 import { count, plural, sum, ZONE } from "./format.js";
@@ -25,7 +25,7 @@ async function moveOf(topic, partition, before, { to, at }) {
   // A linearizable fetch of records would wait for open transactions.
   await reader.findLogEnd(true);
   const { base_offset: start, high_watermark: end } = await find({ start: true, holes: true });
-  const place = { topic: topic.name, partition, before };
+  const place = { topic: topic.name, partition, before, start };
   if (to === "time") {
     const { base_offset, high_watermark } = await find({ timestamp_ms: Date.parse(at) });
     return { ...place, offset: base_offset, end: high_watermark };
@@ -54,8 +54,10 @@ async function plan(known, given, asking) {
 
 /** @param {Move[]} moves */
 function preview(moves) {
-  const again = sum(moves, ({ before, offset }) => Math.max((before ?? offset) - offset, 0));
-  const skipped = sum(moves, ({ before, offset }) => Math.max(offset - Math.max(before ?? offset, 0), 0));
+  // As for the lag, all stored records of a partition without a committed offset are unread.
+  const next = (/** @type {Move} */ { before, start, end }) => Math.min(Math.max(before ?? 0, start), end);
+  const again = sum(moves, (move) => Math.max(next(move) - move.offset, 0));
+  const skipped = sum(moves, (move) => Math.max(move.offset - next(move), 0));
   const list = table("Preview", moves, {
     Partition: ({ topic, partition }) => `${topic}/${partition}`,
     "#Before": ({ before }) => (before === undefined ? muted("none") : count(before)),
@@ -63,7 +65,10 @@ function preview(moves) {
     "#Lag after": ({ offset, end }) => count(end - offset),
   });
   const effect = `The group will read ${plural(again, "record")} again and skip ${count(skipped)}.`;
-  return [h("div.card", {}, list), h("p", { role: "status" }, `${effect} Nothing is changed yet.`)];
+  return [
+    h("div.card", {}, list),
+    h("p", { role: "status" }, `${effect} Holes in the offsets count as records. Nothing is changed yet.`),
+  ];
 }
 
 /** @param {GroupDescription} description */

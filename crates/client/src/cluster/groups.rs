@@ -2,6 +2,7 @@
 
 use super::super::groups::Groups;
 use super::{Client, ClientError, ClusterClient, PER_NODE_TIMEOUT};
+use crate::Target;
 use crate::wire::pb::duramen::v1 as pb;
 use duramen_guards::{Classify, ErrorClass};
 use futures_util::future::join_all;
@@ -10,6 +11,9 @@ use tonic::Code;
 
 /// The maximum time that listing groups waits for coordinators that are loading or being elected.
 const LOADING_MAX: Duration = Duration::from_secs(5);
+
+/// The topic whose leaders coordinate the groups.
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// The consumer groups of a cluster.
 #[derive(Debug, Default)]
@@ -50,6 +54,7 @@ impl ClusterClient {
                 Err(error) => return (Err(error), None),
             }
         }
+        let coordinators = self.coordinators();
         let mut list = GroupList::default();
         let mut failed = None;
         let mut retry_after = None;
@@ -68,6 +73,10 @@ impl ClusterClient {
             if let Err(error) = outcome {
                 if error.failed_connection().is_some() {
                     self.drop_connection(address);
+                    // A node that is down and coordinates nothing leaves the list complete.
+                    if coordinators.as_ref().is_some_and(|all| !all.contains(address)) {
+                        continue;
+                    }
                 }
                 list.missing.push(address.clone());
                 retry_after = retry_after.or(error.retry_after());
@@ -84,6 +93,14 @@ impl ClusterClient {
         // A group that changed its coordinator during the listing may have been reported by two nodes.
         list.groups.dedup_by(|a, b| a.group == b.group);
         (Ok(list), retry_after)
+    }
+
+    /// Returns the addresses of the nodes that coordinate groups, or `None` unless all are known.
+    fn coordinators(&self) -> Option<Vec<String>> {
+        let routes = self.routes();
+        let count = routes.partitions(OFFSETS_TOPIC).filter(|count| *count > 0)?;
+        let target = |partition| Target { topic: OFFSETS_TOPIC.into(), partition };
+        (0..count).map(|partition| routes.leader(&target(partition))).collect()
     }
 
     /// Sends a request to the coordinator of a group.

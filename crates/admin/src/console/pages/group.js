@@ -27,7 +27,9 @@ function positions(group) {
     "#Lag": (row) => bar(row.unread, group.unread ?? 0),
     "#Oldest unread": ({ oldest_unread_ms }) => millis(oldest_unread_ms),
   });
-  return card("Committed offsets", list, pager);
+  const note =
+    "End stops at an open transaction. Lag leaves out the records that were deleted before the group read them.";
+  return card("Committed offsets", list, pager, footnote(note));
 }
 
 /** @param {GroupDescription} group */

@@ -147,7 +147,8 @@ export async function peek(namespace, queue) {
     return [
       heading(
         `${namespace}/${queue}`,
-        "The ready messages, in the order of delivery. Viewing them does not lease them.",
+        "The next ready messages, by priority. Fairness keys take turns, in an order that can change with several " +
+          "shards. Viewing messages does not lease them.",
         isDead && ready > 0 && button("Redrive all", () => redrive(place, ready), PRIMARY),
       ),
       warnings(away),

@@ -77,7 +77,10 @@ function partitions(cluster, topic, found) {
   const list = table("Partitions", rows, {
     Partition: ({ partition }) => link(`${topic.name}/${partition}`, "records", { topic: topic.name, partition }),
     State: ({ is }) => (is ? [badge(is.state), prose(withCode(is.reason))] : "–"),
-    Leader: ({ leader }) => (leader ? nodeName(cluster, leader) : badge("no_leader")),
+    Leader: ({ leader, is }) =>
+      leader
+        ? [nodeName(cluster, leader), " ", is?.role !== "leader" && badge("unconfirmed", "warn")]
+        : badge("no_leader"),
     Followers: ({ replicas, leader, is }) =>
       replicas.length > 1 ? replicas.filter((id) => id !== leader).map((id) => [follower(id, is), " "]) : "–",
     "#Term": ({ term }) => count(term),

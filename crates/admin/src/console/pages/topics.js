@@ -59,7 +59,11 @@ export function topics() {
       all.length < matching.length && `, without ${count(matching.length - all.length)} internal`,
     ];
     const notes = [
-      ...(rows.some(({ state }) => !state) ? ["A topic's state, records and size need `describe` on it."] : []),
+      ...(rows.some(({ state }) => !state) ? ["A topic's state, offsets and size need `describe` on it."] : []),
+      "A topic can have far fewer records than offsets: restores, compaction and transactions leave holes.",
+      ...(lacks("admin")
+        ? ["The lag covers only the groups that you may describe, in topics that you may consume."]
+        : []),
       ...missing,
     ];
     const list = () =>
@@ -70,7 +74,7 @@ export function topics() {
           Topic: ({ id, name }) => [link(name, "records", { topic: name }), " ", internal.has(id) && badge("internal")],
           State: ({ name, state }) => (state ? link(badge(state), "topic", { topic: name }) : muted("needs describe")),
           "#Partitions": ({ partitions }) => count(partitions.length),
-          "#Records": ({ records }) => count(records),
+          "#Offsets": ({ records }) => count(records),
           "#Records/s": ({ rates }) => spark(rates),
           "#Size": ({ size }) =>
             bar(

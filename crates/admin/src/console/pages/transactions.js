@@ -98,12 +98,7 @@ export const transactions = () => async () => {
         toggle("Show finished", "all"),
       ),
       warnings(listed.more ? ["The cluster has more ids than one list can hold, so some may be missing."] : []),
-      card(
-        "",
-        list,
-        pager,
-        lacks("describe") && footnote("Only the transactional ids that you may describe are listed."),
-      ),
+      card("", list, pager, lacks("admin") && footnote("Only the transactional ids that you may describe are listed.")),
     ];
   };
 };
