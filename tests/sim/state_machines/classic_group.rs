@@ -22,7 +22,7 @@ const CLIENTS: [&str; 3] = ["x", "y", "z"];
 /// In every generation that is a multiple of this, the leader assigns nothing to the first client.
 const OMISSION_PERIOD: i32 = 3;
 const FENCING: &str = "exactly the requests of outdated members are fenced";
-const REBALANCES: &str = "a group rebalances exactly when its members change";
+const REBALANCES: &str = "a group rebalances exactly when its members or their topics change";
 const SESSIONS: &str = "a member stays exactly until one of its timeouts expires";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -188,7 +188,11 @@ impl ClassicGroupRun {
             // Whether an unchanged member causes a rebalance depends on whether it leads.
             Some(known) => (known.metadata != join.protocols[0].metadata).then_some(true),
             None if by.member.is_empty() => {
-                Some(self.group.state != Stable || self.holder_of_instance(&by).is_none())
+                let is_same = |it: &DescribedMember| it.metadata == join.protocols[0].metadata;
+                Some(
+                    self.group.state != Stable
+                        || !self.holder_of_instance(&by).is_some_and(is_same),
+                )
             }
             None => {
                 let outcome = self.coordinator.call(GroupRequest::Join(Box::new(join))).map(drop);
