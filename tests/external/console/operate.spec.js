@@ -17,8 +17,12 @@ test("abort a transaction", async ({ page, nodes }) => {
   await expect(page.locator("tbody tr")).toHaveText([/pay-<b>1.*open.*console-test at 127.0.0.1/]);
   await look(page, "transactions");
   const state = () => JSON.parse(nodes.run("transaction describe pay-<b>1 --json")).state;
+  await expect(page.getByRole("button", { name: "Abort" })).toHaveCount(0);
+  nodes.run("acl add alice * admin");
+  await page.reload();
   await press("Abort");
   await expect(page.getByRole("dialog")).toContainText("log/0");
+  nodes.run("acl remove alice * admin");
   await press("Abort");
   await fails(/alice/);
   await look(page, "transaction-abort");
