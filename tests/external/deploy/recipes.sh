@@ -98,7 +98,7 @@ grep -q 'service="log-duramen-nodes", kind="no_majority"' \
 renders ACCESS_KEY_FILE -f tests/external/deploy/buckets.yaml || fail "new keys for the store would need a restart"
 ! renders KEY_ID_FILE -f tests/external/deploy/buckets.yaml --set settings.store.access_key_id=a ||
   fail "the store's key files conflict with a key in the settings"
-renders 'secretName: .*-backup-tls' -f tests/external/deploy/buckets.yaml || fail "the backup job has admin's certificate"
+renders 'name: log-duramen-backup-tls$' -f tests/external/deploy/buckets.yaml || fail "the backup job has admin's certificate"
 for text in 'OIDC_ISSUER, value: "https://a"' 'OIDC_NAME_CLAIM, value: "b,c"' 'name: oidc, configMap: {name: "ca"}'; do
   renders "$text" --set 'oidc.issuer=https://a,oidc.caConfigMap=ca,oidc.nameClaim={b,c}' || fail "the chart lacks $text"
 done
