@@ -72,7 +72,6 @@ impl ServiceDirectoryHandle {
         let created = self.hosts.create_topic(name, 1, REPLICATION_FACTOR, None).await;
         created.map(drop).map_err(|error| {
             ServiceDirectoryError::NotNow(match error {
-                CreateServiceTopicError::UpgradeRequired => format!("services cannot be registered yet: {error}"),
                 CreateServiceTopicError::NameTaken => format!(
                     "the topic {DIRECTORY_TOPIC} is not internal: delete it, as registrations need its name"
                 ),

@@ -18,7 +18,7 @@ use duramen_metadata::cluster::{
     Catalogue, Command, INTERNAL, OnBehalf, RejectionKind, Topic, TopicSettings,
 };
 use duramen_model::memory::MemoryBudget;
-use duramen_model::{Feature, GroupId, TopicId, TopicName, with_causes};
+use duramen_model::{GroupId, TopicId, TopicName, with_causes};
 use duramen_services::host::{self, ServiceHandle};
 use duramen_services::state_machine::ServiceStateMachine;
 use duramen_supervision::{ActorPath, ActorThread, Shard, Supervisor};
@@ -40,9 +40,6 @@ const RESTART_DELAY: Duration = Duration::from_millis(50);
 /// An error that prevented the creation of a service's topic.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CreateServiceTopicError {
-    /// Some nodes do not support internal topics yet.
-    #[error("upgrade all nodes, then run `duramen cluster finish-upgrade`")]
-    UpgradeRequired,
     /// The name belongs to a user's topic or to another service.
     #[error("there is another topic of this name")]
     NameTaken,
@@ -212,9 +209,6 @@ impl<S: ServiceStateMachine> PerPartitionServiceActors<S> {
     ) -> Result<bool, CreateServiceTopicError> {
         until_complete(self.topics.control()).await;
         let control = self.topics.control();
-        if !control.catalogue().supports(Feature::InternalTopics) {
-            return Err(CreateServiceTopicError::UpgradeRequired);
-        }
         let settings = TopicSettings([(INTERNAL.to_owned(), self.service.to_owned())].into());
         let command = Command::CreateTopic { name, partitions, replication_factor, settings };
         match control.change_for(by, command).await {

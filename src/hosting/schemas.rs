@@ -9,7 +9,7 @@ use duramen_api::schemas::{
     RegistryEdit, RegistryState, RegistryUnavailableError, SERVICE, SchemasApi, SchemasFuture,
 };
 use duramen_api::topics::TopicsApi;
-use duramen_model::{Feature, GroupId, TERM_STEP, TopicId, TopicName};
+use duramen_model::{GroupId, TERM_STEP, TopicId, TopicName};
 use duramen_services::host::{ServiceHandle, ServiceUnavailable};
 use duramen_services::schemas::{SchemaStoreRequest, SchemaStoreResponse, SchemaStoreService};
 use duramen_supervision::Supervisor;
@@ -111,12 +111,9 @@ impl SchemaRegistryHandle {
         let not_now = |reason: &CreateServiceTopicError| {
             RegistryUnavailableError::NotNow(format!("schemas cannot be stored yet: {reason}"))
         };
-        // The protocol is not known until the cluster is bootstrapped, so the request must be retried.
+        // No topic is known until the cluster is bootstrapped, so the request must be retried.
         if !catalogue.is_founded() {
             return Err(RegistryUnavailableError::NoLeader);
-        }
-        if !catalogue.supports(Feature::Schemas) {
-            return Err(not_now(&CreateServiceTopicError::UpgradeRequired));
         }
         let is_free = |name: &TopicName| {
             catalogue.topics.get(name).is_none_or(|topic| topic.internal() == Some(SERVICE))

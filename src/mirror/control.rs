@@ -9,7 +9,7 @@ use duramen_metadata::cluster::{
     Access, Catalogue, Command, Node, NodeState, OnBehalf, Outcome, PROTOCOL, Placement, Rejection,
     RejectionKind, Replica, ReplicaState, Topic, TopicSettings,
 };
-use duramen_model::{NodeId, ReplicaId, TopicId};
+use duramen_model::{NodeId, PREVIOUS_PROTOCOL, ReplicaId, TopicId};
 use duramen_ops::data_dir::MirrorOf;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -69,6 +69,7 @@ impl ReadOnlyMirrorCatalogue {
         };
         Catalogue {
             cluster_id: source.cluster_id.clone(),
+            protocol: PREVIOUS_PROTOCOL,
             nodes: BTreeMap::from([(MIRROR_NODE_ID, self.me.clone())]),
             topics: BTreeMap::from([(source.topic.clone(), topic)]),
             access: Access {

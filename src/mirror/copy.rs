@@ -7,7 +7,6 @@ use super::{MirrorError, TopicMirrorTask, holes};
 use crate::actors::handle::PartitionHandle;
 use crate::log::batch::{self, Marker};
 use crate::log::cold::ColdFileEncoder;
-use crate::replicas::raise_format;
 use bytes::Bytes;
 use duramen_api::partition::{Ack, PartitionApi, PartitionState, ProduceError};
 use duramen_client::{
@@ -15,7 +14,6 @@ use duramen_client::{
 };
 use duramen_guards::{RetryPolicy, chance_of_machine};
 use duramen_model::{Chance, Offset};
-use duramen_ops::data_dir::JOURNAL_FORMAT_VERSION;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use slog::warn;
@@ -123,16 +121,15 @@ struct MirrorAppendOutcome {
 struct BatchesBeforeOffsetGap {
     bytes: usize,
     next: Offset,
-    has_transactions: bool,
 }
 
 impl BatchesBeforeOffsetGap {
     fn of(chunk: &Chunk) -> Self {
-        let mut dense = Self { bytes: 0, next: chunk.base, has_transactions: false };
+        let mut dense = Self { bytes: 0, next: chunk.base };
         for one in batch::batches(&chunk.batches) {
             // Pass damaged batches on, so that the partition rejects them with a proper error.
             let Ok((header, bytes)) = one else {
-                return Self { bytes: chunk.batches.len(), next: chunk.next, ..dense };
+                return Self { bytes: chunk.batches.len(), next: chunk.next };
             };
             let next = dense.next.plus(header.record_count.into());
             // A restore's end marker may have taken the offset of the marker that committed the preceding records.
@@ -140,7 +137,6 @@ impl BatchesBeforeOffsetGap {
             if header.base_offset != dense.next || header.next_offset() != next || is_end_marker {
                 break;
             }
-            dense.has_transactions |= header.is_transactional();
             dense.bytes += header.length_bytes;
             dense.next = next;
         }
@@ -261,17 +257,15 @@ impl PartitionCopier {
             Some(chunk.high_watermark),
         );
         here.published().source_ends(chunk.high_watermark);
-        let BatchesBeforeOffsetGap { bytes, next, has_transactions } =
-            BatchesBeforeOffsetGap::of(&chunk);
+        let BatchesBeforeOffsetGap { bytes, next } = BatchesBeforeOffsetGap::of(&chunk);
         if bytes > 0 {
-            self.append(here, chunk.batches.slice(..bytes), next, has_transactions, open).await?;
+            self.append(here, chunk.batches.slice(..bytes), next, open).await?;
         }
         if open.next < chunk.next { Err(CopyInterruption::Hole) } else { Ok(()) }
     }
 
     async fn cross_hole(&mut self) -> Result<(), MirrorError> {
         let here = self.wait_until_ready().await;
-        self.raise_format().await?;
         let hole = here.high_watermark();
         let source_start = self.source_offsets().await?.start;
         // The partition may be started anew, which resets its count of restarts.
@@ -295,26 +289,14 @@ impl PartitionCopier {
         source.map(|it| Offset(it.start_offset)..Offset(it.high_watermark)).ok_or_else(unknown)
     }
 
-    /// Raises the data directory's format version, so that releases without transactions and cold files refuse to open
-    /// the directory. They would serve aborted records, and miss those in cold files.
-    async fn raise_format(&self) -> Result<(), MirrorError> {
-        raise_format(&self.mirror.data_dir, JOURNAL_FORMAT_VERSION)
-            .await
-            .map_err(MirrorError::transient)
-    }
-
     /// Starts appending `batches`, which cover the offsets from `open.next` up to `next`, to the local partition.
     async fn append(
         &mut self,
         here: &PartitionHandle,
         batches: Bytes,
         next: Offset,
-        has_transactions: bool,
         open: &mut InFlightMirrorAppends,
     ) -> Result<(), MirrorError> {
-        if has_transactions {
-            self.raise_format().await?;
-        }
         let base = open.next;
         let bytes = batches.len();
         let records = next.0 - open.next.0;

@@ -146,6 +146,11 @@ impl Node {
         let deadline = Instant::now() + CATALOGUE_TIMEOUT;
         partitions.wait_until_recovered().await;
         let _ = tokio::time::timeout_at(deadline, self.until_catalogue_read()).await;
+        let mut migration = partitions.watch_migration();
+        drop(
+            tokio::time::timeout_at(deadline, migration.wait_for(|is_migrating| !is_migrating))
+                .await,
+        );
         // Wait again, because reading the catalogue may have started further replicas, which also have to recover.
         partitions.wait_until_recovered().await;
         let out = partitions.states().into_iter().find(|state| *state != PartitionState::Serving);

@@ -139,6 +139,16 @@ impl ReadinessReporter for NodeReadiness {
         }
         parts.extend(self.of_controller());
         parts.extend(self.of_disk());
+        parts.extend(self.partitions.is_migrating().then(|| {
+            SubsystemStatus {
+                subsystem: "partitions".into(),
+                condition: SubsystemReadiness::NotReady,
+                reason:
+                    "migrating: the data is from a release before 0.5.0, and is served once all \
+                     members run this version"
+                        .into(),
+            }
+        }));
         let root = self.tree.status();
         let partitions = root.path.child("partitions");
         for part in root.children.iter().filter(|part| part.path != partitions) {

@@ -23,10 +23,12 @@ pub(crate) fn open(
     disk: &Arc<dyn Disk>,
     space: &Arc<SpaceAccount>,
     data_dir: &DataDir,
+    is_mirror: bool,
     seed: u64,
 ) -> Result<Arc<Journal>, NodeError> {
     let options = JournalOptions {
-        bytes_max: settings.log.journal_bytes.bytes(),
+        // A mirror starts a partition anew under the same key, which would then get the old entries replayed.
+        bytes_max: if is_mirror { 0 } else { settings.log.journal_bytes.bytes() },
         reserve_free_bytes: settings.log.reserve_free_bytes.bytes(),
         seed,
     };

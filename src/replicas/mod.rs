@@ -12,6 +12,7 @@ pub(crate) mod compaction;
 pub(crate) mod files;
 pub(crate) mod group_health;
 pub(crate) mod journal;
+mod migration;
 pub(crate) mod offset_lookup;
 pub(crate) mod partition;
 mod plans;
@@ -43,9 +44,9 @@ use changes::{PlannedReplicas, changed_topics};
 use duramen_metadata::cluster::recovery::Recoveries;
 use duramen_metadata::cluster::{Catalogue, Hosted, Placement};
 use duramen_metadata::coverage_point;
-use duramen_model::{Disposition, FIRST_TOPIC, Feature, GroupId, NodeId, ReplicaId, TopicName};
+use duramen_model::{Disposition, FIRST_TOPIC, GroupId, NodeId, ReplicaId, TopicName};
 use duramen_ops::data_dir::{
-    DataDir, DataDirError, JOURNAL_FORMAT_VERSION, ReplicaRecord, ReplicasChange, format_of,
+    DataDir, DataDirError, ReplicaRecord, Replicas, ReplicasChange, format_of,
 };
 use duramen_supervision::{
     Exhausted, Order, Strategy, Supervisor, SupervisorSpec, TreeError, TreeHandle,
@@ -128,7 +129,8 @@ struct SharedLocalReplicasState {
 }
 
 impl Partitions {
-    /// Starts the replicas recorded in `replicas.json`. This function blocks, and is called before any actor runs.
+    /// Starts the replicas recorded in `replicas.json`, unless they must wait for a migration. This function blocks, and
+    /// is called before any actor runs.
     ///
     /// # Errors
     /// Fails if `replicas.json` cannot be read.
@@ -143,35 +145,35 @@ impl Partitions {
         // Start and stop the partitions in parallel, because they are independent and there may be thousands.
         let parent = root.vital().supervisor(SupervisorSpec { order: Order::Together, ..spec });
         let logger = context.logger.new(o!("actor" => parent.path().to_string()));
+        let seen_incarnation = Arc::new(tokio::sync::Mutex::new(record.seen_incarnation));
+        let partitions = Self(Arc::new(SharedLocalReplicasState {
+            context,
+            data_dir,
+            parent,
+            registry: LocalReplicaRegistry::default(),
+            seen_incarnation,
+            logger,
+        }));
+        partitions.start_unless_migrating(&record)?;
+        Ok(partitions)
+    }
+
+    /// Starts and registers the replicas that `replicas.json` lists. Blocks on disk I/O.
+    fn start_listed(&self, record: &Replicas) {
+        let SharedLocalReplicasState { context, data_dir, parent, registry, .. } = &*self.0;
         let mut recovered = Vec::new();
         for known in &record.replicas {
             let plan = plan_of(known);
             // Finish an interrupted removal. If the deletion fails, the next reconciliation with the catalogue retries
             // it.
-            if plan.is_dropped(&context)
-                && delete(
-                    std::slice::from_ref(&plan),
-                    &LocalReplicaRegistry::new(&[]),
-                    &context,
-                    &data_dir,
-                )
-                .is_ok()
+            if plan.is_dropped(context)
+                && delete(std::slice::from_ref(&plan), registry, context, data_dir).is_ok()
             {
                 continue;
             }
-            let local = recover(&parent, &context, plan);
-            recovered.push((known.topic.clone(), known.partition, local));
+            recovered.push((known.topic.clone(), known.partition, recover(parent, context, plan)));
         }
-        let registry = LocalReplicaRegistry::new(&recovered);
-        let seen_incarnation = Arc::new(tokio::sync::Mutex::new(record.seen_incarnation));
-        Ok(Self(Arc::new(SharedLocalReplicasState {
-            context,
-            data_dir,
-            parent,
-            registry,
-            seen_incarnation,
-            logger,
-        })))
+        registry.put(recovered);
     }
 
     /// Returns the total bytes that the current replicas have appended, as leaders or followers.
@@ -296,23 +298,8 @@ impl Partitions {
             }
         }
         let dropped = self.drop_replicas(unlisted, &placements, recoveries).await;
-        // Raise the data directory's format version at this point. Dropping replicas has just made room on a full disk,
-        // and no setting that older releases would ignore has been recorded yet.
-        // Only the journal's format must precede the settings. Retention must not wait for a newer one on a full disk.
-        let raised = if catalogue.supports(Feature::RevocableDrops) {
-            raise_format(&self.0.data_dir, format_of(catalogue.protocol))
-                .await
-                .map_err(ReconcileError::from)
-        } else {
-            Ok(())
-        };
-        if catalogue.supports(Feature::Journal) {
-            raise_format(&self.0.data_dir, JOURNAL_FORMAT_VERSION).await?;
-            self.0.context.io_pool.journal().inspect(|journal| journal.allow());
-        }
-        if catalogue.supports(Feature::ColdFiles) {
-            self.0.context.history.allow_cold_files();
-        }
+        // Dropping replicas has just made room on a full disk.
+        let raised = self.raise_format(format_of(catalogue.protocol)).await;
         let reconfigured = self.reconfigure(changed).await;
         let mut failed = dropped.and(raised).and(reconfigured);
         let is_new = |hosted: &&Hosted<'_>| hosted.replica.id.incarnation() > *seen;
@@ -348,7 +335,7 @@ impl Partitions {
 
     async fn sweep_uploads(&self, catalogue: &Catalogue, me: NodeId) -> Result<(), ReconcileError> {
         let uploads = Arc::clone(&self.0.context.uploads);
-        if !catalogue.supports(Feature::Restores) || !uploads.may_have_any() {
+        if !uploads.may_have_any() {
             return Ok(());
         }
         let catalogue = catalogue.clone();
@@ -616,13 +603,4 @@ impl Partitions {
         let local = self.0.registry.local(topic, partition)?;
         Some(local.plan.directory(&self.0.context.settings))
     }
-}
-
-/// Raises the data directory's format version, on another thread if that needs a write.
-pub(crate) async fn raise_format(data_dir: &Arc<DataDir>, wanted: u32) -> Result<(), DataDirError> {
-    if data_dir.has_format(wanted) {
-        return Ok(());
-    }
-    let data_dir = Arc::clone(data_dir);
-    blocking(move || data_dir.raise_format(wanted)).await
 }

@@ -44,7 +44,7 @@ pub(crate) fn plan_from(hosted: &Hosted<'_>, catalogue: &Catalogue) -> ReplicaSt
     let topic = catalogue.topics.get(hosted.topic);
     let founders = match topic.and_then(|topic| topic.partitions.get(hosted.partition as usize)) {
         Some(placement) if !placement.founders.is_empty() => placement.founders.clone(),
-        // Before protocol 2, the catalogue does not list a group's initial voters. The replica with the lowest
+        // The catalogue lists no initial voters for the cluster's first partition. The replica with the lowest
         // incarnation then bootstraps the Raft group alone, and the other replicas join it.
         Some(placement) if hosted.replica.state == ReplicaState::Member => {
             let mut others = placement.replicas.iter();

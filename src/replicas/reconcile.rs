@@ -1,12 +1,11 @@
 //! The supervised task that keeps the node's replicas in line with the catalogue. It runs on the control thread.
 
-use super::{Partitions, ReconcileError};
+use super::Partitions;
 use crate::tree::task;
 use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_api::control::{ControlApi, until_complete};
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::with_causes;
-use duramen_ops::data_dir::JOURNAL_FORMAT_VERSION;
 use duramen_supervision::Supervisor;
 use slog::{Logger, warn};
 use std::sync::Arc;
@@ -30,6 +29,10 @@ pub(crate) fn spawn(
 }
 
 async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Logger) {
+    while let Err(error) = partitions.migrate(&*control).await {
+        warn!(logger, "the data directory is not migrated yet"; "error" => with_causes(&error));
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
     let mut catalogues = control.watch_with_restoring();
     let mut before: Option<Arc<Catalogue>> = None;
     let targets = partitions.0.context.leadership.target_confirmations();
@@ -59,11 +62,8 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
         };
         step.end(followed.is_ok());
         // The replicas' settings count as current even if reconciliation failed, because one replica's problem must not
-        // stop retention for all others. The exception is a failure to raise the data directory's format, which comes
-        // before any setting is applied.
-        let has_settings = !matches!(followed, Err(ReconcileError::Record(_)))
-            || partitions.0.data_dir.has_format(JOURNAL_FORMAT_VERSION);
-        if has_settings && let Some(request) = served_request.take() {
+        // stop retention for all others.
+        if let Some(request) = served_request.take() {
             targets.confirm(request);
         }
         before = (me.is_some() && followed.is_ok()).then_some(catalogue);

@@ -12,8 +12,8 @@ use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
+use tokio::sync::{Notify, watch};
 
 /// The replicas on this node. Code on a shard thread must hold this instead of `Partitions`, which owns the shard
 /// threads and would therefore keep the thread alive.
@@ -28,6 +28,8 @@ struct ReplicaRegistryInner {
     changes: Notify,
     /// Whether the node's startup is complete. See [`LocalReplicaRegistry::has_recovered`].
     has_recovered: AtomicBool,
+    /// Whether the recorded replicas are still missing, because they wait for a migration.
+    is_migrating: watch::Sender<bool>,
 }
 
 /// The replicas by topic and partition. Each topic's map is in an `Arc`, so that an update copies only changed topics.
@@ -99,10 +101,17 @@ impl LocalReplica {
 }
 
 impl LocalReplicaRegistry {
-    pub fn new(recovered: &[RegistryEntry]) -> Self {
-        let registry = Self::default();
-        registry.insert(recovered);
-        registry
+    pub fn is_migrating(&self) -> bool {
+        *self.0.is_migrating.borrow()
+    }
+
+    pub(super) fn set_migrating(&self, is_migrating: bool) {
+        self.0.is_migrating.send_replace(is_migrating);
+    }
+
+    /// Subscribes to [`LocalReplicaRegistry::is_migrating`].
+    pub fn watch_migration(&self) -> watch::Receiver<bool> {
+        self.0.is_migrating.subscribe()
     }
 
     /// Returns the handle of a partition, if its replica on this node was started.
@@ -222,6 +231,7 @@ impl LocalReplicaRegistry {
     pub fn has_recovered(&self) -> bool {
         let flag = &self.0.has_recovered;
         if !flag.load(Ordering::Relaxed)
+            && !self.is_migrating()
             && !self.all().iter().any(|here| here.2.is_about_to_serve())
         {
             flag.store(true, Ordering::Relaxed);
@@ -236,7 +246,7 @@ impl LocalReplicaRegistry {
             // Wait for each replica, then check again, because others may have restarted meanwhile.
             let under_way: Vec<_> = self.all().into_iter().filter(is_under_way).collect();
             if under_way.is_empty() {
-                self.0.has_recovered.store(true, Ordering::Relaxed);
+                self.0.has_recovered.fetch_or(!self.is_migrating(), Ordering::Relaxed);
                 return;
             }
             for (_, _, local) in under_way {

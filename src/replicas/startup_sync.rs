@@ -46,6 +46,9 @@ impl StartupSync {
         groups: &RaftGroupHealth,
         partitions: &LocalReplicaRegistry,
     ) -> Result<(), String> {
+        if partitions.is_migrating() {
+            return Err("the data directory is not migrated yet".into());
+        }
         if groups.is_new || self.is_complete.load(Ordering::Relaxed) {
             return Ok(());
         }

@@ -18,7 +18,7 @@ use duramen_api::transactions::{
 };
 use duramen_frontends::peers::RemoteNodeClient;
 use duramen_frontends::peers::connection_pool::PeerConnectionPool;
-use duramen_model::{Chance, Clock, Feature, GroupId, NodeId, TopicId, TopicName};
+use duramen_model::{Chance, Clock, GroupId, NodeId, TopicId, TopicName};
 use duramen_services::host::{ServiceHandle, ServiceUnavailable};
 use duramen_services::transactions::{
     PARTITIONS, SERVICE, TransactionCoordinatorRequest, TransactionCoordinatorResponse,
@@ -110,14 +110,10 @@ impl LocalTransactionCoordinators {
 
     /// Like [`LocalTransactionCoordinators::topic`], but returns an error that explains why there is no usable topic.
     fn usable_topic(&self) -> Result<TopicId, TransactionError> {
-        let TransactionCoordinatorsInner { topics, hosts, .. } = &*self.0;
-        if topics.read_only.is_some() {
+        if self.0.topics.read_only.is_some() {
             return Err(TransactionError::Mirror);
         }
-        let is_early = hosts.has_loaded_catalogue()
-            && !topics.control().catalogue().supports(Feature::Transactions);
-        let missing = if is_early { TransactionError::TooEarly } else { TransactionError::Loading };
-        self.topic().map(|(_, topic)| topic).ok_or(missing)
+        self.topic().map(|(_, topic)| topic).ok_or(TransactionError::Loading)
     }
 
     /// Returns the internal topic, or `None` if the controller confirms that it does not exist, in which case no

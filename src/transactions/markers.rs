@@ -7,7 +7,7 @@ use duramen_api::transactions::{TransactionParticipant, TxnOffsetsRequest};
 use duramen_frontends::peers::CALL_MAX;
 use duramen_guards::RetryPolicy;
 use duramen_metadata::coverage_point;
-use duramen_model::{Feature, GroupId, NodeId};
+use duramen_model::{GroupId, NodeId};
 use duramen_services::host::ServiceHandle;
 use duramen_services::transactions::{
     PendingTransactionMarker, TransactionCoordinatorRequest, TransactionCoordinatorState,
@@ -106,7 +106,7 @@ impl LocalTransactionCoordinators {
         marker: Marker,
         participants: &[TransactionParticipant],
     ) -> Vec<Option<String>> {
-        if !self.0.topics.control().catalogue().supports(Feature::Transactions) {
+        if !self.0.topics.control().catalogue().is_founded() {
             return vec![Some("its node has yet to read the catalogue".into()); participants.len()];
         }
         let deliveries = participants.iter().map(|participant| async move {

@@ -122,7 +122,7 @@ fn node_report(number: u32) -> NodeReport {
         gossip_addr: String::new(),
         version: "1.0.0".into(),
         protocol_min: 1,
-        protocol_max: 1,
+        protocol_max: duramen_model::PROTOCOL,
         labels: BTreeMap::new(),
     }
 }
@@ -363,12 +363,12 @@ fn a_node_of_another_cluster_does_not_join() {
             refused(join_request(NodeReport { uuid: "fresh".into(), ..node_report(1) })).await;
         assert!(wiped.contains("duramen node replace name-1"), "{wiped}");
         let newer = refused(join_request(NodeReport {
-            protocol_min: 2,
-            protocol_max: 2,
+            protocol_min: 90,
+            protocol_max: 90,
             ..node_report(2)
         }))
         .await;
-        assert!(newer.contains("speaks protocols 2 to 2, the cluster 1"), "{newer}");
+        assert!(newer.contains("speaks protocols 90 to 90, the cluster 1"), "{newer}");
         assert_eq!(first.control.catalogue().nodes.len(), 1);
         first.end().await;
     });
@@ -388,7 +388,7 @@ fn a_member_that_is_silent_gets_nothing_new() {
             name: format!("name-{number}"),
             rpc_addr: format!("127.0.0.1:{number}"),
             gossip_addr: String::new(),
-            protocol_max: 1,
+            protocol_max: duramen_model::PROTOCOL,
             labels: Default::default(),
             told: Default::default(),
             seen,

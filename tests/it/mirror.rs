@@ -359,7 +359,7 @@ fn a_mirror_copies_transactions_and_serves_only_the_committed_ones() {
             node.shutdown(GRACE).await;
         }
     });
-    assert_eq!(fs::read_to_string(directory.path().join("VERSION")).unwrap().trim(), "3");
+    assert_eq!(fs::read_to_string(directory.path().join("VERSION")).unwrap().trim(), "4");
 }
 
 #[test]

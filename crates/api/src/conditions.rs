@@ -146,12 +146,6 @@ impl NodeHealthTable {
         }
     }
 
-    /// Forgets everything that a peer has reported.
-    pub fn forget(&self, peer: NodeId) {
-        self.learn(peer, NodeSelfReportedHealth::default());
-        self.statuses.write().remove(&peer);
-    }
-
     /// Whether any member has reported a full disk. Takes no lock.
     pub fn is_any_disk_full(&self) -> bool {
         self.is_any_disk_full.load(Ordering::Relaxed)

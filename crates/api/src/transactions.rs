@@ -323,11 +323,6 @@ pub enum TransactionError {
          gossip.key"
     )]
     NodeDenied,
-    #[error(
-        "transactions cannot be used yet: upgrade all nodes, then run `duramen cluster \
-         finish-upgrade`"
-    )]
-    TooEarly,
     #[error("a mirror has no transactions: use its source")]
     Mirror,
     #[error("a newer version of duramen has stored this transactional id: upgrade this node")]

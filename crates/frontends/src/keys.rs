@@ -226,9 +226,6 @@ impl KeyValueRequestHandler {
                     refusal =
                         Refusal::unavailable(format!("the node at {address} has left out keys"))
                 }
-                Err(error) if error.code() == Some(Code::Unimplemented) => {
-                    refusal = too_old(&address)
-                }
                 Err(error @ PeerCallError::Refused { .. }) => return Err(remote_rejection(error)),
                 Err(error) => refusal = error.into(),
             }
@@ -326,7 +323,6 @@ impl KeyValueRequestHandler {
                     format!("{error}; the write may be stored: read the key before you repeat it");
                 ProduceError::Unknown { message }.into()
             }
-            error if error.code() == Some(Code::Unimplemented) => too_old(address),
             error => remote_rejection(error),
         })
     }
@@ -401,12 +397,6 @@ fn remote_rejection(error: PeerCallError) -> Refusal {
         Some(Code::NotFound) => Refusal::unavailable(error.to_string()),
         _ => error.into(),
     }
-}
-
-fn too_old(address: &str) -> Refusal {
-    Refusal::failed_precondition(format!(
-        "the node at {address} has the partition, but does not support requests by key: upgrade it"
-    ))
 }
 
 #[cfg(test)]

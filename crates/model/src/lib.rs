@@ -49,7 +49,10 @@ use std::fmt;
 /// The newest cluster protocol version that this release supports. The version covers the catalogue's records and the
 /// messages between replicas.
 pub const PROTOCOL: u32 = 18;
-/// The oldest cluster protocol version that this release still supports.
+/// The previous release's cluster protocol version, which is the oldest that a node serves at. An older cluster raises
+/// its protocol to this one before it starts any partition.
+pub const PREVIOUS_PROTOCOL: u32 = 17;
+/// The oldest cluster protocol version whose stored commands this release replays.
 pub const PROTOCOL_MIN: u32 = 1;
 
 macro_rules! counter {

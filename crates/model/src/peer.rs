@@ -100,7 +100,7 @@ pub struct CommitNotice {
 }
 
 impl CommitNotice {
-    /// Converts the commit notice into a Raft heartbeat, for a peer that does not support commit notices.
+    /// Converts the commit notice into the Raft heartbeat that has the same effect.
     pub fn to_heartbeat(self) -> PeerMessage {
         let Self { group, from, to, term, commit } = self;
         PeerMessage { commit, ..PeerMessage::new(group, PeerKind::Heartbeat, from, to, term) }

@@ -343,13 +343,12 @@ impl Control {
             commands.iter().try_for_each(|command| self.check_case_conflict(command))?;
             commands.iter().try_for_each(|command| catalogue.check_copies_min(command))?;
         }
-        let protocol = catalogue.protocol;
         let snapshot = self.snapshot(&catalogue);
         let never_replicated = self.never_replicated_nodes();
         let acls = commands.iter().map(acl_count).sum();
         let records = commands.into_iter().map(move |command| {
             let absent = nodes_to_avoid(&catalogue, &snapshot, &command, &never_replicated);
-            CatalogueRecord::command(command, absent, by.clone(), protocol).encode()
+            CatalogueRecord::Command { command, absent, by: by.clone() }.encode()
         });
         let records: Vec<Bytes> = blocking_if_large(acls, move || records.collect()).await;
         self.commit(records).await

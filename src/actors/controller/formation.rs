@@ -13,7 +13,9 @@ use duramen_metadata::cluster::{
     Catalogue, Command, DAMAGED_LABEL, NodeReport, NodeState, SLOW_DISK_LABEL,
 };
 use duramen_metadata::coverage_point;
-use duramen_model::{Clock, DetailedReason, Disposition, LogThrottle, NodeId, ReplicaId};
+use duramen_model::{
+    Clock, DetailedReason, Disposition, LogThrottle, NodeId, PREVIOUS_PROTOCOL, ReplicaId,
+};
 use slog::{Logger, info, warn};
 use std::fmt;
 use std::sync::Arc;
@@ -349,9 +351,10 @@ impl ClusterFormationTask {
     async fn request_join(&self, mut addr: String) -> Result<Joined, ControlError> {
         let unknown = |message: &str| ControlError::Unknown { message: message.into() };
         for _ in 0..HOPS_MAX {
+            // A member registers at any protocol, so that it can migrate its cluster. A new node must be able to serve.
+            let node = NodeReport { protocol_min: PREVIOUS_PROTOCOL, ..self.options.me.clone() };
             // The cluster id is empty, because a node sends join requests only while it belongs to no cluster.
-            let request =
-                NodeJoinRequest { node: self.options.me.clone(), cluster_id: String::new() };
+            let request = NodeJoinRequest { node, cluster_id: String::new() };
             let call = self.control.parts().calls.join(addr, request);
             match tokio::time::timeout(self.options.call_max, call).await {
                 Err(_) => return Err(unknown("it does not respond")),

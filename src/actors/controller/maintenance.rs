@@ -11,7 +11,7 @@ use duramen_metadata::cluster::{
     BalanceParameters, Balancer, Catalogue, ClusterBalancingMode, Command, GroupReport, Placement,
     Replica, ReplicaState,
 };
-use duramen_model::{Clock, GroupId, NodeId, Term};
+use duramen_model::{Clock, GroupId, NodeId, PREVIOUS_PROTOCOL, Term};
 use slog::{Logger, debug, info, warn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -135,6 +135,13 @@ impl ClusterMaintenanceTask {
         let Some(catalogue) = self.confirm_catalogue().await else { return };
         let inputs = self.planner_inputs(&catalogue, now, options);
         self.set_members(ControllerTargets::now(&catalogue, &inputs.snapshot));
+        if let Some(old_members) = catalogue.migration_waits_for() {
+            // No partition runs yet, so there is nothing to plan.
+            if old_members.is_empty() {
+                self.propose(vec![Command::RaiseProtocol { protocol: PREVIOUS_PROTOCOL }]).await;
+            }
+            return;
+        }
         if !self.balancer.is_due(now)
             && self
                 .last_empty_plan
@@ -156,6 +163,10 @@ impl ClusterMaintenanceTask {
         for step in &steps {
             self.log(step, &catalogue, &inputs);
         }
+        self.propose(steps).await;
+    }
+
+    async fn propose(&self, steps: Vec<Command>) {
         let proposed =
             tokio::time::timeout(PROPOSAL_TIMEOUT, self.control.change_all(None, steps)).await;
         match proposed {
@@ -454,7 +465,7 @@ mod tests {
         }
     }
 
-    /// Returns the replayed log of a cluster that one node has founded with protocol 1. That node now supports
+    /// Returns the replayed log of a cluster that one node has founded with the previous protocol. That node now supports
     /// `protocol_max`.
     fn founded_cluster(protocol_max: u32) -> CatalogueLogReplayer {
         let node = NodeReport {
@@ -464,7 +475,7 @@ mod tests {
             gossip_addr: String::new(),
             version: "1.0.0".into(),
             protocol_min: 1,
-            protocol_max: 1,
+            protocol_max: PREVIOUS_PROTOCOL,
             labels: BTreeMap::new(),
         };
         let restarted = Command::Register(NodeReport { protocol_max, ..node.clone() });
@@ -478,7 +489,7 @@ mod tests {
     }
 
     fn maintenance_of_founder() -> ClusterMaintenanceTask {
-        maintenance_of(&founded_cluster(1), Arc::new(NoCalls))
+        maintenance_of(&founded_cluster(PREVIOUS_PROTOCOL), Arc::new(NoCalls))
     }
 
     fn maintenance_of(
@@ -548,7 +559,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_upgrade_does_not_finish_by_itself() {
-        let mut replay = founded_cluster(2);
+        let mut replay = founded_cluster(duramen_model::PROTOCOL);
         let mut maintenance = maintenance_of(&replay, Arc::new(IdleReplicas));
         assert_eq!(maintenance.control.catalogue().protocol_to_raise(), Some(2));
         elect(&maintenance.control);

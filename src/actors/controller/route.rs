@@ -175,7 +175,7 @@ impl Control {
                 if matches!(command, Command::Access(_)) {
                     catalogue.check_protocol(&command)?;
                 }
-                let record = CatalogueRecord::command(command, Vec::new(), by, catalogue.protocol);
+                let record = CatalogueRecord::Command { command, absent: Vec::new(), by };
                 return Ok(record.encode());
             }
             ControllerRecord::Catalogue(CatalogueRecord::Quota { .. }) => {
@@ -260,6 +260,9 @@ impl Control {
                     request.cluster_id, catalogue.cluster_id
                 ),
             )));
+        }
+        if catalogue.migration_waits_for().is_some() {
+            return Err(unavailable("the cluster admits no node before its members are upgraded"));
         }
         // The catalogue cannot enforce this limit, because it must accept the same commands as in earlier releases.
         let members = catalogue.nodes.values().filter(|node| node.state != NodeState::Removed);

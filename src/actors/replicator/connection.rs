@@ -47,6 +47,11 @@ pub(super) struct PeerConnection {
     stall: Pin<Box<Sleep>>,
 }
 
+/// Returns whether entries get their own connection, a window, and split messages. Only an injected bug turns that off.
+pub(super) fn has_flow_control() -> bool {
+    !is_injected(InjectedBug::ShareOneConnection)
+}
+
 struct SentFrame {
     bytes: u64,
     sent_at: Instant,
@@ -114,15 +119,6 @@ impl PeerConnection {
         })
     }
 
-    pub fn takes_commits(&self) -> bool {
-        self.notices.takes_commits()
-    }
-
-    /// Returns whether the peer accepts a second connection and split messages, and acknowledges frames on request.
-    pub fn has_flow_control(&self) -> bool {
-        self.notices.has_flow_control() && !is_injected(InjectedBug::ShareOneConnection)
-    }
-
     pub fn has_accepted_frames(&self) -> bool {
         self.accepted_frames > 0
     }
@@ -145,12 +141,12 @@ impl PeerConnection {
     }
 
     pub fn is_window_open(&self, class: TrafficClass) -> bool {
-        !self.has_flow_control() || self.in_flight_bytes < self.window.limit(class)
+        !has_flow_control() || self.in_flight_bytes < self.window.limit(class)
     }
 
     pub fn frame_limits(&mut self, frame_bytes_max: u64) -> FrameLimits {
         self.window.expire(self.opened_at.elapsed());
-        let step = if self.has_flow_control() { self.window.step_bytes() } else { u64::MAX };
+        let step = if has_flow_control() { self.window.step_bytes() } else { u64::MAX };
         FrameLimits {
             bytes: step.min(frame_bytes_max).max(1),
             whole_bytes_max: step.saturating_mul(2),
@@ -173,7 +169,7 @@ impl PeerConnection {
         } else {
             now >= self.measured_at + MEASURE_INTERVAL
         };
-        frame.wants_ack = is_due && self.has_flow_control();
+        frame.wants_ack = is_due && has_flow_control();
         if is_due {
             self.unmeasured_bytes = 0;
             self.measured_at = now;

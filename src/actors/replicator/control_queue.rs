@@ -56,7 +56,7 @@ impl ControlQueue {
     }
 
     /// Adds the reports, the commit notices, and as many messages as fit.
-    pub fn fill(&mut self, link: &PeerLink, takes_commits: bool, draft: &mut FrameDraft) {
+    pub fn fill(&mut self, link: &PeerLink, draft: &mut FrameDraft) {
         let frame = &mut draft.frame;
         if std::mem::take(&mut self.is_report_due) {
             self.reports.add_changes(&link.parts.leadership, frame);
@@ -79,10 +79,6 @@ impl ControlQueue {
         link.outbox.gone(count, bytes);
         self.are_commits_due = false;
         let commits = link.outbox.take_commits().into_values();
-        if takes_commits {
-            frame.commits.extend(commits.map(commit_to_pb));
-        } else {
-            frame.messages.extend(commits.flat_map(|it| message_to_pb(it.to_heartbeat())));
-        }
+        frame.commits.extend(commits.map(commit_to_pb));
     }
 }

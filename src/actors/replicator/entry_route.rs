@@ -3,7 +3,7 @@
 //! While that connection does not work, entries use the control connection. Heartbeats therefore cannot keep a leader
 //! in office whose entries do not arrive: either the entries get through there, or the heartbeats stop too.
 
-use super::connection::PeerConnection;
+use super::connection::{PeerConnection, has_flow_control};
 use super::link::{DisconnectReason, PeerLink};
 use duramen_api::addresses::NodeLocation;
 use duramen_client::wire::dial::NodeDialOptions;
@@ -33,14 +33,14 @@ pub(super) struct EntryRoute<'a> {
 }
 
 impl<'a> EntryRoute<'a> {
-    /// Starts to connect, unless the peer is too old for a second connection.
-    pub fn new(link: &'a PeerLink, place: &'a NodeLocation, control: &PeerConnection) -> Self {
+    /// Starts to connect.
+    pub fn new(link: &'a PeerLink, place: &'a NodeLocation) -> Self {
         let mut route = Self {
             link,
             place,
             opening: None,
             connection: None,
-            is_shared: !control.has_flow_control(),
+            is_shared: !has_flow_control(),
             retry_after: Duration::ZERO,
             backoff_factor: 1,
         };

@@ -97,7 +97,7 @@ fn pool_to_pb(pool: MemoryPoolStatus) -> pb::MemoryPoolStatus {
 }
 
 fn condition_to_pb(condition: &NodeSelfReportedHealth) -> pb::NodeCondition {
-    // The two lists share one limit, which is all that older nodes accept.
+    // The two lists share one limit.
     let raw = |groups: &BTreeSet<GroupId>| {
         groups.iter().take(CONDITION_REPLICAS_MAX / 2).map(|group| group.raw()).collect()
     };
@@ -106,10 +106,7 @@ fn condition_to_pb(condition: &NodeSelfReportedHealth) -> pb::NodeCondition {
         disk_delayed: condition.is_disk_delayed,
         disk_slow: condition.is_disk_slow,
         disk_full: condition.is_disk_full,
-        // Older nodes know neither of the other two reasons, and would keep handing leadership back.
-        on_probation: condition.is_on_probation
-            || condition.has_broken_link
-            || condition.is_not_serving,
+        on_probation: condition.is_on_probation,
         ports_out_of_service: condition.ports_out_of_service.iter().cloned().collect(),
         failed_replicas: raw(&condition.failed_replicas),
         damaged_replicas: raw(&condition.damaged_replicas),

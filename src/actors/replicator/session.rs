@@ -46,7 +46,7 @@ impl<'a> PeerSession<'a> {
         Self {
             link,
             place,
-            route: EntryRoute::new(link, place, control),
+            route: EntryRoute::new(link, place),
             control,
             queue: ControlQueue::default(),
             pacing: CopyPacing::new(&link.parts.leadership, link.peer),
@@ -125,7 +125,7 @@ impl<'a> PeerSession<'a> {
 
         while self.queue.is_due() && self.control.request_room() {
             let mut draft = FrameDraft::default();
-            self.queue.fill(link, self.control.takes_commits(), &mut draft);
+            self.queue.fill(link, &mut draft);
             self.drop_log.record_all(link, &draft);
             send_counted(link, self.control, draft, self.route.is_shared());
         }
@@ -142,7 +142,6 @@ impl<'a> PeerSession<'a> {
         let has_live = entries.has_turns(TrafficClass::Live);
         let has_copies = entries.has_turns(TrafficClass::Copy) && self.may_copy();
         let is_shared = self.route.is_shared();
-        let takes_commits = self.control.takes_commits();
         let Some(connection) = self.route.connection(self.control) else { return false };
         let may_send = (has_live || has_copies) && connection.is_window_open(TrafficClass::Live);
         if !may_send || !connection.request_room() {
@@ -166,7 +165,7 @@ impl<'a> PeerSession<'a> {
         if filled.is_some()
             && (is_shared || connection.is_prompt() && self.queue.may_join_entries())
         {
-            self.queue.fill(link, takes_commits, &mut draft);
+            self.queue.fill(link, &mut draft);
         }
         self.drop_log.record_all(link, &draft);
         match filled {

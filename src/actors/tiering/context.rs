@@ -26,6 +26,8 @@ pub(crate) struct TieringActorDeps {
     pub token: Arc<super::StoreTokenFile>,
     /// The number of nodes in `cluster.founders`, some of which may not have joined yet.
     pub founders: usize,
+    /// Whether the node's replicas wait for a migration, and have therefore not started.
+    pub is_migrating: tokio::sync::watch::Receiver<bool>,
     pub access: Arc<SharedObjectStoreHandle>,
     /// Lists the replicas that run on this node.
     pub replicas: Arc<dyn Fn() -> Vec<PartitionHandle> + Send + Sync>,

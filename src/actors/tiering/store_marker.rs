@@ -13,7 +13,7 @@ use duramen_api::partition::PartitionState;
 use duramen_guards::RetryPolicy;
 use duramen_metadata::cluster::Command;
 use duramen_model::NodeId;
-use duramen_model::{Feature, with_causes};
+use duramen_model::with_causes;
 use slog::{info, warn};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -42,13 +42,11 @@ impl TieringActorDeps {
             .await;
     }
 
-    /// Checks that the object store belongs to this cluster. The check is skipped until the cluster has been upgraded
-    /// to a protocol with store markers.
+    /// Checks that the object store belongs to this cluster.
     pub(super) async fn check_store(&self, cluster: &str) -> Result<(), String> {
+        // A store of an earlier release has no marker, and only running replicas know which objects it must have.
+        drop(self.is_migrating.clone().wait_for(|is_migrating| !is_migrating).await);
         let catalogue = self.control.catalogue();
-        if !catalogue.supports(Feature::StoreMarker) {
-            return Ok(());
-        }
         let id = match catalogue.store_marker() {
             Some(id) => id.to_owned(),
             None => self.write_marker(cluster).await?,
@@ -61,20 +59,8 @@ impl TieringActorDeps {
         }
     }
 
-    /// Checks the object store at startup and when a cluster upgrade finishes, even if no topic is tiered yet.
+    /// Checks the object store until it works, even if no topic is tiered yet.
     pub(super) async fn try_store(&self, cluster: &str) {
-        let mut catalogues = self.control.watch();
-        let mut tried = 0;
-        for feature in [Feature::Tiering, Feature::StoreMarker] {
-            let reached = catalogues.wait_for(|catalogue| catalogue.supports(feature)).await;
-            let Ok(reached) = reached.map(|catalogue| catalogue.protocol) else { return };
-            if !feature.is_in(std::mem::replace(&mut tried, reached)) {
-                self.until_usable(cluster).await;
-            }
-        }
-    }
-
-    async fn until_usable(&self, cluster: &str) {
         let mut failures = 0;
         while let Err(why) = self.check_usable(cluster).await {
             if failures == 0 {

@@ -6,7 +6,7 @@ use duramen_metadata::cluster::{
     Catalogue, Command, GroupMembers, Node, NodeState, PROTOCOL, Placement, Replica, ReplicaState,
     Topic,
 };
-use duramen_model::{FIRST_TOPIC, Feature, NodeId, Offset, ReplicaId, Term, TopicName};
+use duramen_model::{FIRST_TOPIC, NodeId, Offset, ReplicaId, Term, TopicName};
 use duramen_ops::build_info;
 use duramen_services::groups;
 use duramen_services::transactions;
@@ -62,9 +62,9 @@ pub(super) fn build_new_catalogue(
             *placement = Placement { replicas, founders: vec![id], term, start };
         }
     }
-    // Cold files need a recent protocol. But stricter rules wait for `finish-upgrade`, so that a disaster does not also
+    // Stricter rules wait for `finish-upgrade`, so that a disaster does not also
     // lock applications out.
-    let protocol = old.protocol.max(Feature::StrictAccess.since() - 1).min(PROTOCOL);
+    let protocol = old.protocol.clamp(duramen_model::PREVIOUS_PROTOCOL, PROTOCOL);
     let raised = new.apply(&Command::RaiseProtocol { protocol });
     let fault = match raised {
         _ if old.protocol > PROTOCOL => {

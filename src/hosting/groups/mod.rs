@@ -11,9 +11,7 @@ use crate::replicas::topics::NodeTopicService;
 use crate::tree::task;
 use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_api::end_offsets::EndOffsetsApi;
-use duramen_api::groups::assigned::{
-    ConsumerGroupError, ConsumerGroupRequest, ConsumerResponseFuture, GroupType,
-};
+use duramen_api::groups::assigned::{ConsumerGroupRequest, ConsumerResponseFuture, GroupType};
 use duramen_api::groups::share::{
     RelayedShareRequest, ShareGroupRequest, ShareRelayFuture, ShareResponseFuture,
 };
@@ -27,7 +25,7 @@ use duramen_api::transactions::{PendingOffsetsOwner, TxnOffsetsRequest};
 use duramen_frontends::peers::connection_pool::PeerConnectionPool;
 use duramen_metadata::access::{Action, Named};
 use duramen_metadata::cluster::{Catalogue, Topic};
-use duramen_model::{Clock, Feature, GroupId, NodeId, Term, TopicId, TopicName};
+use duramen_model::{Clock, GroupId, NodeId, Term, TopicId, TopicName};
 use duramen_services::groups::SERVICE;
 use duramen_services::groups::{
     ClusterTopicsSnapshot, GroupCoordinatorOptions, GroupCoordinatorRequest,
@@ -156,9 +154,7 @@ impl LocalGroupCoordinators {
         loop {
             let catalogue = catalogues.borrow_and_update().clone();
             leaders.mark_unchanged();
-            let TopicMetadataVersion { deleted, stores_topic_ids: stores_numbers, .. } =
-                topics.version();
-            let now = (self.locally_led_partitions(&catalogue), deleted, stores_numbers);
+            let now = (self.locally_led_partitions(&catalogue), topics.version().deleted);
             let is_clean = cleaned.as_ref() == Some(&now) || self.clean_up(&now.0).await;
             cleaned = is_clean.then_some(now);
             tokio::select! {
@@ -243,18 +239,8 @@ impl LocalGroupCoordinators {
     /// Returns the error to report if this node cannot find a group coordinator and retrying would not help. Returns
     /// `None` otherwise.
     fn permanent_error(&self) -> Option<GroupError> {
-        let catalogue = self.0.topics.control().catalogue();
-        let read_only = &self.0.topics.read_only;
-        let is_known = self.0.hosts.has_loaded_catalogue();
-        let reason = match () {
-            () if read_only.is_some() => "a mirror has no consumer groups: use those of its source",
-            () if is_known && !catalogue.supports(Feature::InternalTopics) => {
-                "consumer groups cannot be used yet: upgrade all nodes, then run `duramen cluster \
-                 finish-upgrade`"
-            }
-            () => return None,
-        };
-        Some(GroupError::NoGroups { reason })
+        let reason = "a mirror has no consumer groups: use those of its source";
+        self.0.topics.read_only.is_some().then_some(GroupError::NoGroups { reason })
     }
 
     fn topic<'c>(&self, catalogue: &'c Catalogue) -> Option<(&'c TopicName, &'c Topic)> {
@@ -463,16 +449,11 @@ impl GroupsApi for LocalGroupCoordinators {
         let permitted =
             by.as_ref().map_or(Ok(()), |by| by.check_named(action, Named::Group, group));
         let coordinator = permitted.and_then(|()| self.host_of(group));
-        let is_early = is_heartbeat
-            && !self.0.topics.control().catalogue().supports(Feature::ConsumerProtocol);
         let this = self.clone();
         let group = group.to_owned();
         let request = GroupCoordinatorRequest::Consumer { group: group.clone(), request, by };
         Box::pin(async move {
             let coordinator = coordinator?;
-            if is_early {
-                return Err(ConsumerGroupError::NotUpgraded);
-            }
             match coordinator.request(request).await {
                 Ok(GroupCoordinatorResponse::Consumer(response)) => response,
                 Ok(_) | Err(ServiceUnavailable::NotLeader | ServiceUnavailable::Interrupted) => {
@@ -557,9 +538,6 @@ impl TopicLookup for NodeTopicService {
         TopicMetadataVersion {
             newest: TopicId(catalogue.last_topic),
             deleted: (catalogue.last_topic as usize).saturating_sub(catalogue.topics.len()),
-            stores_topic_ids: catalogue.supports(Feature::OffsetTopicIds),
-            stores_epochs: catalogue.supports(Feature::AssignmentEpochs),
-            stores_owners: catalogue.supports(Feature::MemberOwners),
         }
     }
 }

@@ -8,18 +8,12 @@ use duramen_api::groups::share::{
 use duramen_api::groups::{CallerPermissions, GroupError, GroupsApi};
 use duramen_api::topics::TopicsApi;
 use duramen_metadata::access::{Action, Named};
-use duramen_model::{Feature, NodeId};
+use duramen_model::NodeId;
 use duramen_services::groups::{GroupCoordinatorRequest, GroupCoordinatorResponse};
 use duramen_services::host::ServiceUnavailable;
 use futures_util::future::try_join_all;
 
 impl LocalGroupCoordinators {
-    /// Returns whether the cluster may have nodes that do not support share groups.
-    fn may_lack_share_support(&self) -> bool {
-        self.0.hosts.has_loaded_catalogue()
-            && !self.0.topics.control().catalogue().supports(Feature::ShareGroups)
-    }
-
     pub(super) async fn handle_share_request(
         self,
         group: String,
@@ -34,9 +28,6 @@ impl LocalGroupCoordinators {
         };
         by.iter().try_for_each(|by| by.check_named(action, Named::Group, &group))?;
         let coordinator = self.host_of(&group)?;
-        if action == Action::Consume && self.may_lack_share_support() {
-            return Err(ShareGroupError::NotUpgraded);
-        }
         match confirmation
             .send_request(&coordinator, GroupCoordinatorRequest::Share(group, request, by))
             .await
@@ -54,9 +45,6 @@ impl LocalGroupCoordinators {
         group: String,
         request: RelayedShareRequest,
     ) -> Result<RelayedShareResponse, RelayError> {
-        if self.may_lack_share_support() {
-            return Err(RelayError::not_upgraded());
-        }
         if request == RelayedShareRequest::Configured(None) {
             return self.list_configured_groups().await;
         }

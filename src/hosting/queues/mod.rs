@@ -29,7 +29,7 @@ use duramen_frontends::net::response_memory::ResponseMemory;
 use duramen_frontends::route::PartitionRouter;
 use duramen_metadata::cluster::{Catalogue, Command, INTERNAL_REPLICATION_MIN, OnBehalf, Topic};
 use duramen_model::memory::MemoryPool;
-use duramen_model::{Clock, Feature, GroupId, TopicId, TopicName};
+use duramen_model::{Clock, GroupId, TopicId, TopicName};
 use duramen_services::host::ServiceUnavailable;
 use duramen_services::queue::{
     PurgeOrRedriveCursor, QueueShard, QueueShardRequest, QueueShardResponse, RecentMessageCache,
@@ -229,10 +229,6 @@ impl WorkQueueService {
         by: Option<OnBehalf>,
     ) -> Result<Namespace, QueueError> {
         until_complete(self.topics.control()).await;
-        if shards > 1 && !self.topics.control().catalogue().supports(Feature::QueueShards) {
-            let advice = CreateServiceTopicError::UpgradeRequired;
-            return Err(QueueError::NotNow(format!("several shards cannot be used yet: {advice}")));
-        }
         let proposed =
             self.hosts.propose_topic(name.clone(), shards, self.replication_factor, by).await;
         let is_new = proposed.map_err(creation_error)?;
@@ -262,9 +258,6 @@ impl WorkQueueService {
 fn creation_error(error: CreateServiceTopicError) -> QueueError {
     match error {
         CreateServiceTopicError::NameTaken => QueueError::NameTaken,
-        CreateServiceTopicError::UpgradeRequired => {
-            QueueError::NotNow(format!("the work queue cannot be used yet: {error}"))
-        }
         CreateServiceTopicError::Refused(error) => namespace_change_error(error),
     }
 }

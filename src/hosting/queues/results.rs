@@ -13,7 +13,7 @@ use duramen_api::partition::{PendingAck, ProduceError, SequenceFault};
 use duramen_api::queue::TimeOrderedUniqueId;
 use duramen_frontends::route::{AppendPayload, PartitionRouter, RoutedAppendError};
 use duramen_metadata::cluster::Catalogue;
-use duramen_model::{Clock, Feature, Record, TopicName, with_causes};
+use duramen_model::{Clock, Record, TopicName, with_causes};
 use duramen_services::host::ServiceHandle;
 use duramen_services::queue::{
     JobResultDeliveryReport, JobResultRejectionCause, OutgoingJobResult, QueueShard,
@@ -39,9 +39,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum number of concurrent requests that result appenders send to queue shards. The limit leaves room for
 /// client requests, which use the same mailboxes.
 const SHARD_REQUESTS_MAX: usize = 1_000;
-/// The error reported when results need a new producer epoch, but the cluster's protocol is too old to allow that.
-const NOT_UPGRADED: &str = "they need new sequence numbers, and too many wait for the cluster's \
-     protocol to allow that: upgrade all nodes, then run `duramen cluster finish-upgrade`";
 
 #[derive(Clone)]
 pub(crate) struct JobResultDeliveryTask {
@@ -174,7 +171,7 @@ impl JobResultAppender {
                 Err(error) => error,
             };
             let cause = error.cause();
-            let mut error = with_causes(&error);
+            let error = with_causes(&error);
             let reason = format!("partition {}: {error}", self.partition());
             let renumbers = matches!(
                 cause,
@@ -191,9 +188,6 @@ impl JobResultAppender {
                     "partition" => self.partition(), "first" => %first.id, "error" => error);
                 series = None;
             } else if !renumbers || is_renumbered {
-                if renumbers && !self.is_upgraded() {
-                    error = NOT_UPGRADED.into();
-                }
                 let begin = || failures.begin((self.shard, self.target), started_at);
                 series.get_or_insert_with(begin).add(
                     self.partition(),
@@ -218,23 +212,17 @@ impl JobResultAppender {
         refused: Option<(RejectedJobResult, String)>,
     ) -> Option<Vec<OutgoingJobResult>> {
         let _permit = self.request_permits.acquire().await.ok()?;
-        let is_upgraded = self.is_upgraded();
         let (rejected, error) = refused.unzip();
         let progress = JobResultDeliveryReport {
             target: self.target,
             appended,
             rejected,
             error: error.unwrap_or_default(),
-            is_upgraded,
         };
         match self.host.request(QueueShardRequest::Appended(progress)).await {
             Ok(QueueShardResponse::Outgoing(next)) => Some(next),
             _ => None,
         }
-    }
-
-    fn is_upgraded(&self) -> bool {
-        self.results.control.catalogue().supports(Feature::AnyFirstSequence)
     }
 
     /// Appends results in order, and returns how many were stored. An error describes only the first result. The

@@ -166,8 +166,8 @@ impl Journal {
             disk,
             space: Arc::new(space),
             data_dir: data_dir.to_owned(),
+            is_allowed: AtomicBool::new(options.bytes_max > 0),
             options,
-            is_allowed: AtomicBool::new(false),
             files_begun: AtomicU64::new(0),
             writer: Mutex::default(),
             state: Mutex::new(state),
@@ -178,12 +178,6 @@ impl Journal {
     #[must_use]
     pub fn with_space(self, space: Arc<SpaceAccount>) -> Self {
         Self { space, ..self }
-    }
-
-    /// Allows the journal to accept entries. Upgrade the data directory's format first, so that older releases, which
-    /// would not replay the journal, refuse to open the directory.
-    pub fn allow(&self) {
-        self.is_allowed.store(self.options.bytes_max > 0, Ordering::SeqCst);
     }
 
     pub(super) fn forbid(&self) {
@@ -496,7 +490,6 @@ mod tests {
         disk.create_dir_all(data_dir).unwrap();
         let options = JournalOptions { bytes_max: 8192, reserve_free_bytes: 0, seed: 7 };
         let journal = Journal::open(disk, data_dir, options, |_| true).unwrap();
-        journal.allow();
         for index in 1..=2 {
             let payload = EntryPayload::Internal(vec![7_u8; 100].into());
             let entry = Entry { term: Term(1), index: RaftIndex(index), payload };

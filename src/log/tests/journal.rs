@@ -103,7 +103,6 @@ impl JournalTestHarness {
     ) -> Result<Self, LogError> {
         let exists = |found| expected.keys().any(|number| key(*number) == found);
         let journal = Journal::open(Arc::new(disk.clone()), Path::new(DATA_DIR), OPTIONS, exists)?;
-        journal.allow();
         let disk = disk.clone();
         let journal = Arc::new(journal);
         Ok(Self { disk, journal, logs: BTreeMap::new(), expected, values: 0 })
@@ -402,7 +401,6 @@ fn files_shrink_at_their_next_use_after_the_size_was_lowered() {
     let disk = machine.disk.clone();
     let larger = JournalOptions { bytes_max: 1 << 16, ..OPTIONS };
     let journal = Journal::open(Arc::new(disk), Path::new(DATA_DIR), larger, |_| true).unwrap();
-    journal.allow();
     machine.journal = Arc::new(journal);
     (0..8).for_each(|_| machine.round(&[0, 1]).unwrap());
     let mut machine = machine.after_crash(0, CrashMode::Lost).unwrap();

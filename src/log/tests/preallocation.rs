@@ -14,7 +14,6 @@ fn log_with_journal(disk: &SimDisk) -> (Log, Arc<Journal>) {
     let options = JournalOptions { bytes_max: 16 << 20, reserve_free_bytes: 0, seed: 7 };
     let journal = Journal::open(Arc::new(disk.clone()), Path::new("/data"), options, |_| true);
     let journal = Arc::new(journal.unwrap());
-    journal.allow();
     log.join(&journal, LogKey { group: 1, replica: 1 }, &mut recovered).unwrap();
     // The first append cannot use the journal.
     append_synced(&mut log, 100);

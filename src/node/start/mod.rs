@@ -246,12 +246,24 @@ impl NodeStartupDeps {
         )?;
         let files = Arc::new(OpenFiles::new(open_files::usage));
         let (ports, sockets) = RunningFrontendPorts::open(settings, more, &files)?;
-        Ok((Self::new(settings, surroundings, data_dir, certificates, ports, files)?, sockets))
+        Ok((
+            Self::new(
+                settings,
+                surroundings,
+                mirrored.is_some(),
+                data_dir,
+                certificates,
+                ports,
+                files,
+            )?,
+            sockets,
+        ))
     }
 
     fn new(
         settings: &Settings,
         surroundings: Surroundings,
+        is_mirror: bool,
         data_dir: Arc<DataDir>,
         certificates: Option<Arc<NodeCertificates>>,
         ports: RunningFrontendPorts,
@@ -277,7 +289,7 @@ impl NodeStartupDeps {
         let reserve_bytes = settings.log.reserve_free_bytes.bytes();
         let space = SpaceAccount::new(Arc::clone(&disk), &settings.data_dir, reserve_bytes);
         let space = Arc::new(space.with_ballast(settings.node.ballast_bytes.bytes()));
-        let journal = journal::open(&settings, &disk, &space, &data_dir, seed)?;
+        let journal = journal::open(&settings, &disk, &space, &data_dir, is_mirror, seed)?;
         let io_pool = IoPool::new(files, journal, settings.log.journal_bypass_bytes.bytes());
         let spec = supervisor("node", Strategy::OneForOne, Exhausted::Quarantine, &settings);
         let root = Supervisor::new(spec, environment(&clock, seed, &logger, &hub, &crashes));

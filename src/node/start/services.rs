@@ -49,6 +49,7 @@ impl NodeStartupDeps {
     ) {
         let SharedReplicaDeps { store: access, history, .. } = &self.partition_context;
         let Some((store, access)) = store.zip(access.clone()) else { return };
+        let is_migrating = partitions.watch_migration();
         let partitions = partitions.clone();
         let replicas = move || {
             let all = partitions.all().into_iter();
@@ -62,6 +63,7 @@ impl NodeStartupDeps {
                 Arc::clone(&self.partition_context.disk),
                 &self.settings.data_dir,
             )),
+            is_migrating,
             founders: self.settings.cluster.founders.len(),
             access: Arc::clone(&access),
             replicas: Arc::new(replicas),

@@ -52,7 +52,6 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let options = JournalOptions { bytes_max: 1 << 16, reserve_free_bytes: 0, seed: 0 };
     let journal = Journal::open(Arc::new(disk.clone()), Path::new(DATA_DIR), options, |_| true);
     let journal = Arc::new(journal.expect(SIMULATED));
-    journal.allow();
     log.join(&journal, KEY, &mut recovered).expect(SIMULATED);
     let mut builder = BatchBuilder::new();
     builder.push(&Record::of_value("a value", Timestamp(5))).expect("a small record");

@@ -59,13 +59,13 @@ impl Controller {
             rpc_addr: String::new(),
             gossip_addr: String::new(),
             version: String::new(),
-            protocol_max: 1,
+            protocol_max: duramen_model::PROTOCOL,
             labels: BTreeMap::new(),
             state: NodeState::Active,
         };
         let catalogue = Catalogue {
             cluster_id: "birch".into(),
-            protocol: 1,
+            protocol: duramen_model::PROTOCOL,
             nodes: nodes.iter().map(|id| (*id, node(id))).collect(),
             ..Catalogue::default()
         };

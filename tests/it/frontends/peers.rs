@@ -88,7 +88,7 @@ fn the_heartbeats_of_a_thousand_groups_are_a_few_frames() {
 }
 
 #[test]
-fn commits_travel_as_heartbeats_until_the_peer_says_that_it_reads_lists() {
+fn commits_travel_in_lists() {
     on_system(async {
         let controller = Controller::of_nodes(&[N1, N2]);
         let receiver = Receiver::start(identity(N2), &controller);
@@ -97,16 +97,6 @@ fn commits_travel_as_heartbeats_until_the_peer_says_that_it_reads_lists() {
             let PeerMessage { group, from, to, term, .. } = beat(partition);
             CommitNotice { group, from, to, term, commit: RaftIndex(commit) }
         };
-        // The notice must be in the first frame, because the peer's acknowledgement of that frame says what it reads.
-        let connecting = async {
-            while !sender.peers.reaches(N2) {
-                sender.peers.announce(notice(0, 1));
-                tokio::task::yield_now().await;
-            }
-        };
-        tokio::time::timeout(PATIENCE, connecting).await.expect("it is connected");
-        until_async("it arrived", async || receiver.arrived.count() == 1).await;
-        assert_eq!(receiver.arrived.all(), [notice(0, 1).to_heartbeat()]);
         let has = |wanted| receiver.arrived.1.lock().unwrap().contains(&wanted);
         until_async("a list arrives", async || {
             sender.peers.announce(notice(0, 2));
@@ -153,7 +143,7 @@ fn a_peer_that_dies_and_comes_back_elsewhere_is_found_by_catalogue_and_by_gossip
                 name: "n2".into(),
                 rpc_addr: address,
                 gossip_addr: String::new(),
-                protocol_max: 1,
+                protocol_max: duramen_model::PROTOCOL,
                 labels: Default::default(),
                 told: Default::default(),
                 seen: Seen::Alive,
@@ -190,7 +180,7 @@ fn introduction() -> pb::Introduction {
         to: 2,
         to_uuid: uuid(N2),
         protocol_min: 1,
-        protocol_max: 1,
+        protocol_max: duramen_model::PROTOCOL,
         version: "9.9.9".into(),
     }
 }
@@ -236,9 +226,9 @@ fn unknown_peers_are_rejected_with_the_reason() {
                 "with the directory old, and this is 2 (node 2)",
             ),
             (
-                |i| (i.protocol_min, i.protocol_max) = (3, 4),
+                |i| (i.protocol_min, i.protocol_max) = (1, 16),
                 PeerRequestRejection::NotNow,
-                "speaks protocols 3 to 4",
+                "speaks protocols 1 to 16, this node 17 to",
             ),
             (|i| i.node = 7, PeerRequestRejection::Unavailable, "does not know a node 7 yet"),
         ];

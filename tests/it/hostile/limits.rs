@@ -225,7 +225,7 @@ fn a_catalogue_takes_ten_thousand_partitions_and_not_one_more_however_often_it_i
         labels: std::collections::BTreeMap::new(),
         version: "1".into(),
         protocol_min: 1,
-        protocol_max: 2,
+        protocol_max: duramen_model::PROTOCOL,
     };
     let mut catalogue = Catalogue::default();
     catalogue.apply(&Command::Found { cluster_id: "c".into(), node }).unwrap();

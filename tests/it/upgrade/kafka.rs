@@ -6,7 +6,6 @@ use super::{ask, assert_whole_but_for_new_topics, expected, fixture, lines, numb
 use crate::frontends::kafka_settings::{Admin, SET};
 use crate::harness::binary::{Binary, run};
 use duramen::testing::until;
-use kafka_protocol::error::ResponseError as Code;
 use serde_json::Value;
 use std::path::Path;
 
@@ -75,9 +74,8 @@ fn opens_whole_and_loses_nothing(nodes: &[Binary], fixture: &Path) {
     // What MirrorMaker sends for a compacted topic.
     let mirrored = "cleanup.policy=compact retention.ms=1";
     write_back(admin, &topics);
-    assert_eq!(admin.alter("state", SET, mirrored), Err(Code::PolicyViolation));
     let format = || std::fs::read_to_string(fixture.join("n0/VERSION")).unwrap();
-    assert_eq!(format(), "2\n", "the node can still go back");
+    assert_eq!(format(), "4\n", "the node can still go to 0.5.0");
     let finished = String::from_utf8(ask(node, &["cluster", "finish-upgrade", "--table"])).unwrap();
     assert!(finished.contains("duramen topic alter state --set cleanup=compact"), "{finished}");
     until("older versions cannot open the directory", || format() == "5\n");

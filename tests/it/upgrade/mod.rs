@@ -3,8 +3,8 @@
 
 mod finish;
 mod growth;
-mod interrupted;
 mod kafka;
+mod migration;
 mod recovered;
 mod schemas;
 mod storage;
@@ -16,7 +16,7 @@ use duramen::testing::GossipAddresses;
 use duramen_metadata::cluster::PROTOCOL;
 use duramen_model::Timestamp;
 use serde_json::Value;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
@@ -184,18 +184,13 @@ fn a_directory_of_the_first_release_that_was_killed_opens_whole() {
 }
 
 #[test]
-fn an_upgraded_cluster_keeps_its_protocol_until_the_upgrade_is_finished() {
+fn an_old_cluster_gets_the_previous_protocol_by_itself_and_the_newest_by_command() {
     let fixture = fixture("0.1.0/stopped");
     let node = Binary::start(&fixture.path().join("n0"));
-    let aged = ["topic", "create", "aged", "--set", "segment_age_max=1h", "--rpc-addr", &node.rpc];
-    assert_eq!(protocols(&node), (3, u64::from(PROTOCOL)));
-    let early = run(&aged, b"");
-    assert!(!early.status.success());
-    let told = String::from_utf8_lossy(&early.stderr).into_owned();
-    assert!(told.contains("duramen cluster finish-upgrade"), "{told}");
+    assert_eq!(protocols(&node), (17, u64::from(PROTOCOL)));
+    ask(&node, &["topic", "create", "aged", "--set", "segment_age_max=1h"]);
     ask(&node, &["cluster", "finish-upgrade"]);
     assert_eq!(protocols(&node), (u64::from(PROTOCOL), u64::from(PROTOCOL)));
-    assert!(run(&aged, b"").status.success());
     assert_whole_but_for_new_topics(&node, fixture.path());
 }
 
@@ -219,26 +214,31 @@ fn start_cluster_at(
     variables: &[(&str, &str)],
     network: &GossipAddresses,
 ) -> Vec<Binary> {
-    let gossip = |n: usize| network.of(n + 1).to_string();
-    let directory = |n: usize| -> PathBuf { fixture.join(format!("n{n}")) };
-    let first = gossip(0);
-    // All at once: no node is ready before there is a majority.
-    let nodes: Vec<Binary> = std::thread::scope(|scope| {
-        let started = [0, 1, 2].map(|n| {
-            let (own, directory, first) = (gossip(n), directory(n), &first);
-            scope.spawn(move || {
-                let name = format!("node-{n}");
-                let flags = ["--node-name", &name, "--gossip-addr", &own, "--join", first];
-                let mut command = serve(&directory, &flags);
-                command.env("DURAMEN_GOSSIP_KEY", GOSSIP_KEY);
-                command.envs(variables.iter().copied()).stderr(Stdio::null());
-                Binary::start_as(&directory, &mut command)
-            })
-        });
-        started.into_iter().map(|node| node.join().unwrap()).collect()
-    });
+    let nodes = start_members(fixture, variables, network, &[0, 1, 2]);
     until_settled(&nodes.iter().map(|node| node.rpc.as_str()).collect::<Vec<_>>());
     nodes
+}
+
+/// Starts the nodes all at once, because none is ready before there is a majority.
+fn start_members(
+    fixture: &Path,
+    variables: &[(&str, &str)],
+    network: &GossipAddresses,
+    numbers: &[usize],
+) -> Vec<Binary> {
+    let start = |number: usize| {
+        let (own, first) = (network.of(number + 1).to_string(), network.of(1).to_string());
+        let (name, directory) = (format!("node-{number}"), fixture.join(format!("n{number}")));
+        let flags = ["--node-name", &name, "--gossip-addr", &own, "--join", &first];
+        let mut command = serve(&directory, &flags);
+        command.env("DURAMEN_GOSSIP_KEY", GOSSIP_KEY);
+        command.envs(variables.iter().copied()).stderr(Stdio::null());
+        Binary::start_as(&directory, &mut command)
+    };
+    std::thread::scope(|scope| {
+        let started: Vec<_> = numbers.iter().map(|it| scope.spawn(|| start(*it))).collect();
+        started.into_iter().map(|node| node.join().unwrap()).collect()
+    })
 }
 
 #[test]

@@ -63,12 +63,12 @@ fn assert_access_is_kept(nodes: &[Binary], fixture: &Path) {
 }
 
 /// Each kind of topic takes further records after the upgrade.
-fn assert_it_continues(nodes: &[Binary], fixture: &Path, protocol: u64) {
+fn assert_it_continues(nodes: &[Binary], fixture: &Path) {
     nodes.iter().for_each(|node| assert_whole(node, fixture));
     let node = &nodes[0];
-    assert_eq!(protocols(node), (protocol, u64::from(PROTOCOL)));
+    assert_eq!(protocols(node), (17, u64::from(PROTOCOL)));
     let format = || std::fs::read_to_string(fixture.join("n0/VERSION")).unwrap();
-    assert_eq!(format(), if protocol < 17 { "3\n" } else { "4\n" }, "the node can still go back");
+    assert_eq!(format(), "4\n", "the node can still go to 0.5.0");
     ask(node, &["cluster", "finish-upgrade"]);
     until("0.5.0 cannot open the directory", || format() == "5\n");
     ask(node, &["produce", "users", "--key-separator", "=", "ada=3"]);
@@ -128,13 +128,13 @@ pub(super) fn restore_backup(fixture: &Path) -> Binary {
 #[test]
 fn a_node_of_765f2046_opens_whole_with_its_configuration_and_store() {
     let fixture = fixture("765f2046/alone");
-    assert_it_continues(&[start_alone(fixture.path())], fixture.path(), 11);
+    assert_it_continues(&[start_alone(fixture.path())], fixture.path());
 }
 
 #[test]
 fn a_cluster_of_765f2046_opens_whole_with_its_store() {
     let fixture = fixture("765f2046/cluster");
-    assert_it_continues(&start_cluster(fixture.path()), fixture.path(), 11);
+    assert_it_continues(&start_cluster(fixture.path()), fixture.path());
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn a_node_of_0_3_0_opens_whole_and_a_keys_version_still_holds() {
     assert_services_are_kept(&node, fixture.path());
     let version = std::fs::read_to_string(fixture.path().join("expected/version")).unwrap();
     ask(&node, &["put", "counters", "hits", "8", "--if-version", version.trim()]);
-    assert_it_continues(&[node], fixture.path(), 15);
+    assert_it_continues(&[node], fixture.path());
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn a_cluster_of_0_3_0_opens_whole() {
     let fixture = fixture("0.3.0/cluster");
     let nodes = start_cluster(fixture.path());
     assert_services_are_kept(&nodes[1], fixture.path());
-    assert_it_continues(&nodes, fixture.path(), 15);
+    assert_it_continues(&nodes, fixture.path());
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn a_node_of_f550718c_opens_whole() {
     let fixture = fixture("f550718c/alone");
     let node = start_alone(fixture.path());
     assert_services_are_kept(&node, fixture.path());
-    assert_it_continues(&[node], fixture.path(), 15);
+    assert_it_continues(&[node], fixture.path());
 }
 
 #[test]
@@ -168,7 +168,7 @@ fn a_cluster_of_f550718c_opens_whole() {
     let fixture = fixture("f550718c/cluster");
     let nodes = start_cluster(fixture.path());
     assert_services_are_kept(&nodes[1], fixture.path());
-    assert_it_continues(&nodes, fixture.path(), 15);
+    assert_it_continues(&nodes, fixture.path());
 }
 
 #[test]
@@ -176,7 +176,7 @@ fn a_node_of_0_4_0_opens_whole() {
     let fixture = fixture("0.4.0/alone");
     let node = start_alone(fixture.path());
     assert_services_are_kept(&node, fixture.path());
-    assert_it_continues(&[node], fixture.path(), 16);
+    assert_it_continues(&[node], fixture.path());
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn a_cluster_of_0_4_0_opens_whole() {
     let fixture = fixture("0.4.0/cluster");
     let nodes = start_cluster(fixture.path());
     assert_services_are_kept(&nodes[1], fixture.path());
-    assert_it_continues(&nodes, fixture.path(), 16);
+    assert_it_continues(&nodes, fixture.path());
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn a_node_of_0_5_0_opens_whole() {
     let fixture = fixture("0.5.0/alone");
     let node = start_alone(fixture.path());
     assert_services_are_kept(&node, fixture.path());
-    assert_it_continues(&[node], fixture.path(), 17);
+    assert_it_continues(&[node], fixture.path());
 }
 
 #[test]
@@ -200,7 +200,7 @@ fn a_cluster_of_0_5_0_opens_whole() {
     let fixture = fixture("0.5.0/cluster");
     let nodes = start_cluster(fixture.path());
     assert_services_are_kept(&nodes[1], fixture.path());
-    assert_it_continues(&nodes, fixture.path(), 17);
+    assert_it_continues(&nodes, fixture.path());
 }
 
 #[test]

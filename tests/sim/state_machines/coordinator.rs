@@ -58,9 +58,6 @@ impl TopicLookup for SharedCatalogue {
         TopicMetadataVersion {
             newest: TopicId(catalogue.newest),
             deleted: catalogue.newest as usize - catalogue.ids.len(),
-            stores_topic_ids: true,
-            stores_epochs: true,
-            stores_owners: true,
         }
     }
 

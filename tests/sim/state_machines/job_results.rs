@@ -129,8 +129,7 @@ impl JobResultsRun {
 
     /// Sends the next results to the partition, and returns the report for the shard.
     fn append(&mut self) -> JobResultDeliveryReport {
-        let mut report =
-            JobResultDeliveryReport { target: TARGET, is_upgraded: true, ..Default::default() };
+        let mut report = JobResultDeliveryReport { target: TARGET, ..Default::default() };
         for result in self.report(report.clone()) {
             let id = result.id.xid;
             if let Err(cause) = self.partition.append(&result) {

@@ -1,7 +1,7 @@
 //! `DeleteRecords`: deletes the records before a given offset. Only the partition's leader accepts this request.
 
 use super::topics::{Deadline, check_may_change, deadline_of};
-use duramen_api::current_topic::{FreshlyResolvedTopic, ResolveTopicError, partition_by_id};
+use duramen_api::current_topic::{ResolveTopicError, partition_by_id};
 use duramen_api::partition::{Partition, PartitionApi};
 use duramen_api::topics::LocalOrRemotePartition;
 use duramen_frontends::cluster::CATALOGUE_WAIT;
@@ -10,7 +10,7 @@ use duramen_frontends::kafka::admin::{
 };
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::Command;
-use duramen_model::{Feature, Offset, TopicId, TopicName};
+use duramen_model::{Offset, TopicId, TopicName};
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
@@ -115,7 +115,7 @@ async fn delete_before(
     before: BTreeMap<u32, Offset>,
     deadline: Deadline,
 ) -> Result<(), Code> {
-    let command = deletion_command(session, name.clone(), id, before.clone()).await?;
+    let command = Command::DeleteRecordsById { name: name.clone(), id, before: before.clone() };
     session.change(command).await.map_err(|error| control_error_code(&error))?;
     let topics = &session.app.topics;
     let applied = async {
@@ -129,31 +129,6 @@ async fn delete_before(
     };
     let time = deadline.time_remaining().max(CATALOGUE_WAIT);
     tokio::time::timeout(time, applied).await.map_err(|_| Code::RequestTimedOut)
-}
-
-/// Builds the command in the safest form that the cluster's protocol supports.
-///
-/// Older protocols cannot carry the topic's id, so it is checked here instead. That detects a stale catalogue, but not
-/// a recreation between the check and the command's commit.
-async fn deletion_command(
-    session: &KafkaSession,
-    name: TopicName,
-    id: TopicId,
-    before: BTreeMap<u32, Offset>,
-) -> Result<Command, Code> {
-    let supports_id = || session.app.control.catalogue().supports(Feature::DeleteRecordsById);
-    if !supports_id() {
-        let current = FreshlyResolvedTopic::confirm(&session.app.topics, name.as_str()).await;
-        if current.map_err(|error| resolve_error_code(&error))?.layout().id != id.0 {
-            return Err(Code::UnknownTopicOrPartition);
-        }
-    }
-    // The confirmation may have revealed that the upgrade is finished.
-    if supports_id() {
-        Ok(Command::DeleteRecordsById { name, id, before })
-    } else {
-        Ok(Command::DeleteRecords { name, before })
-    }
 }
 
 fn resolve_error_code(error: &ResolveTopicError) -> Code {

@@ -4,6 +4,7 @@
 //! changes only when its clock is set. A node that has once learned the cluster's time therefore keeps it, even if it is
 //! cut off or its own clock jumps.
 
+use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{NodeId, Timestamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -71,8 +72,7 @@ pub(super) enum TimeSource {
 
 #[derive(Debug, Default)]
 pub(super) struct ClockAgreement {
-    members: usize,
-    has_old_protocol: bool,
+    pub members: usize,
     peers: BTreeMap<NodeId, PeerClock>,
     agreed_origin_ms: Option<i64>,
     /// This node's [`ClockReport::former_error_ms`].
@@ -113,11 +113,6 @@ impl TimeSource {
 }
 
 impl ClockAgreement {
-    pub fn set_cluster(&mut self, members: usize, has_old_protocol: bool) {
-        self.members = members;
-        self.has_old_protocol = has_old_protocol;
-    }
-
     /// Takes the clock of a cluster's only node as the agreed time, so that a second node cannot dispute it.
     pub fn keep_time_of_single_node(&mut self, now: LocalTime) {
         if self.members == 1 {
@@ -157,7 +152,7 @@ impl ClockAgreement {
         self.agreed_origin_ms = self.agree(&origins, members, now);
         let latest = origins[origins.len() - 1];
         match self.agreed_origin_ms {
-            _ if self.has_old_protocol => TimeSource::Machine,
+            _ if is_injected(InjectedBug::TrustOwnClock) => TimeSource::Machine,
             Some(origin_ms) => TimeSource::Agreed { origin_ms },
             None if origins.len() == 1 && self.is_only_voter => TimeSource::OnlyVoter,
             None => TimeSource::Unconfirmed {

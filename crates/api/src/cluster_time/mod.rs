@@ -10,7 +10,7 @@ pub use agreement::{ClockReport, REPORT_INTERVAL, WrongClock};
 use agreement::{ClockAgreement, LocalTime, TimeSource};
 use duramen_metadata::cluster::{Catalogue, NodeState};
 use duramen_metadata::injected::{InjectedBug, is_injected};
-use duramen_model::{Clock, Feature, NodeId, Timestamp};
+use duramen_model::{Clock, NodeId, Timestamp};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -81,11 +81,9 @@ impl ClusterTime {
         }
     }
 
-    /// Takes the cluster's members and protocol from a catalogue. Call this before anything acts on that catalogue.
+    /// Takes the cluster's members from a catalogue. Call this before anything acts on that catalogue.
     pub fn follow(&self, catalogue: &Catalogue, me: Option<NodeId>, is_current: bool) {
         let members = catalogue.nodes.values().filter(|node| node.state != NodeState::Removed);
-        let has_old_protocol =
-            !catalogue.supports(Feature::ClusterTime) || is_injected(InjectedBug::TrustOwnClock);
         let is_only_voter =
             matches!(catalogue.controller.voters[..], [voter] if Some(voter.node()) == me);
         self.update(|agreement, now| {
@@ -94,7 +92,7 @@ impl ClusterTime {
             if is_current {
                 agreement.keep_time_of_single_node(now);
             }
-            agreement.set_cluster(members.count(), has_old_protocol);
+            agreement.members = members.count();
         });
     }
 

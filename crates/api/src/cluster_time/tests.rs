@@ -18,7 +18,7 @@ impl TestNode {
     fn new(members: usize, days_ahead: i64) -> Self {
         let machine = Arc::new(ManualClock::at(Timestamp(START.0 + days_ahead * DAY_MS)));
         let time = ClusterTime::new(Arc::clone(&machine) as Arc<dyn Clock>);
-        time.update(|agreement, _| agreement.set_cluster(members, false));
+        time.update(|agreement, _| agreement.members = members);
         Self { machine, truth: ManualClock::at(START), time }
     }
 
@@ -90,15 +90,14 @@ fn delayed_reports_do_not_set_the_time_back_but_a_majority_of_clocks_does() {
 }
 
 #[test]
-fn a_single_node_and_a_cluster_with_older_nodes_use_their_own_clocks() {
+fn a_single_node_uses_its_own_clock_until_two_others_outvote_it() {
     let node = TestNode::new(1, 2);
     assert!(node.time.is_confirmed() && !node.time.is_unchecked());
-    node.time.update(|agreement, _| agreement.set_cluster(3, true));
-    assert!(!node.time.is_unchecked());
+    assert_eq!(node.days_ahead(), 2);
     node.hear(2, 0);
     node.hear(3, 0);
     assert!(node.time.is_confirmed());
-    assert_eq!(node.days_ahead(), 2);
+    assert_eq!(node.days_ahead(), 0);
     let sentence = node.time.wrong_clocks()[0].sentence("n1", "n1");
     assert_eq!(sentence, "the clock of n1 is 2 days ahead of the cluster's time");
 }

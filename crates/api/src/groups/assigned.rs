@@ -196,11 +196,6 @@ pub enum ConsumerGroupError {
     Classic,
     #[error("this is a share group, not a consumer group: choose another name, or delete it")]
     Share,
-    #[error(
-        "group.protocol=consumer cannot be used yet: upgrade all nodes, then run `duramen cluster \
-         finish-upgrade`"
-    )]
-    NotUpgraded,
 }
 
 /// Marks every listed group as classic, for implementations that have only classic groups.

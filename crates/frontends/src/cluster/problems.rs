@@ -81,6 +81,14 @@ impl ClusterView {
                  stale",
             ));
         }
+        if let Some(old) = catalogue.migration_waits_for() {
+            let old: Vec<_> = old.into_iter().map(|node| catalogue.node_name(node)).collect();
+            let old = if old.is_empty() { "its members".into() } else { old.join(", ") };
+            problems.push(not_ready(&format!(
+                "has data of a release before 0.5.0, and serves it once the new binary runs on \
+                 {old}; `duramen node remove` gives up a lost node"
+            )));
+        }
         if let Some(reason) = self.gate.waits_for() {
             let problem = format!("does not know the access policy yet: {reason}");
             problems.push(not_ready(&problem));

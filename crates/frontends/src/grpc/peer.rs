@@ -32,7 +32,7 @@ use duramen_client::wire::peer::{
 use duramen_metadata::cluster::view::NodeStatusReport;
 use duramen_metadata::cluster::{NodeReport, Rejection, RejectionKind};
 use duramen_model::{
-    Clock, DetailedReason, Feature, GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName,
+    Clock, DetailedReason, GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName,
 };
 use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
@@ -212,7 +212,8 @@ impl PeerService {
 
     fn check_protocol(&self, node: NodeId, introduction: &pb::Introduction) -> Result<(), Status> {
         let theirs = introduction.protocol_min..=introduction.protocol_max;
-        let spoken = self.deps.addresses.protocol();
+        // Nodes migrate an older cluster together, so its protocol is no reason to reject them.
+        let spoken = self.deps.addresses.protocol().map(|protocol| protocol.max(PROTOCOL_MIN));
         let overlap = theirs.start().max(&PROTOCOL_MIN) <= theirs.end().min(&PROTOCOL_MAX);
         if overlap && spoken.is_none_or(|protocol| theirs.contains(&protocol)) {
             return Ok(());
@@ -472,11 +473,6 @@ impl Peer for DrainablePeerService {
             info!(self.service.deps.logger, "a peer connected"; "peer" => %from,
                 "peer_name" => self.service.deps.addresses.name_of(from),
                 "from" => peer.map(|peer| peer.to_string()), "version" => sanitize_text(&introduction.version));
-        }
-        // The peer may have restarted. A newer node replaces its reports with its next frame, but an older one sends a
-        // report only if it is unhealthy.
-        if !Feature::StatusReports.is_in(introduction.protocol_max) {
-            self.service.deps.leadership.conditions().forget(from);
         }
         let service = self.service.clone();
         let me = me.node;

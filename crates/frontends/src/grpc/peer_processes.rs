@@ -41,7 +41,7 @@ pub(super) struct ProcessAdmission {
     is_probed: bool,
 }
 
-/// Returns the id of the calling process. Versions up to 0.4.0 send none, and cannot be probed.
+/// Returns the id of the calling process.
 pub(super) fn process_id(metadata: &MetadataMap) -> Option<u32> {
     metadata.get(PROCESS_HEADER)?.to_str().ok()?.parse().ok()
 }

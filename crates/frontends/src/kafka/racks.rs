@@ -7,7 +7,6 @@ use super::errors::{Code, read_error_code};
 use super::metadata::epoch;
 use super::session::KafkaSession;
 use duramen_api::partition::{Partition, PartitionApi, ReplicaProgress};
-use duramen_model::Feature;
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
@@ -110,10 +109,7 @@ impl KafkaSession {
     ) -> Option<i32> {
         let number = partition as u32;
         let key = (self.app.topics.topic_id(topic, number), number, false);
-        // Nodes of older versions cannot serve fetches as followers.
-        if !self.racks.is_due(key)
-            || !self.app.control.catalogue().supports(Feature::FollowerFetches)
-        {
+        if !self.racks.is_due(key) {
             return None;
         }
         let leader = self.leader_to_read(topic, partition, known_epoch).ok()?;

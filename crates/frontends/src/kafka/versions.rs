@@ -5,9 +5,8 @@ use super::fields::FatalRequestError;
 use super::frame::{KafkaRequest, ResponseFrame};
 use super::session::KafkaSession;
 use super::table::KafkaApiSpec;
-use super::{features, librdkafka, share};
+use super::{features, librdkafka};
 use bytes::BytesMut;
-use duramen_model::Feature;
 use kafka_protocol::messages::ApiVersionsResponse;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::protocol::Encodable;
@@ -23,10 +22,7 @@ pub fn handle_api_versions(
 ) -> Result<Option<ResponseFrame>, FatalRequestError> {
     let catalogue = Some(session.app.control.catalogue()).filter(|it| it.is_founded());
     let protocol = catalogue.map(|catalogue| catalogue.protocol);
-    let has_shares = protocol.is_none_or(|protocol| Feature::ShareGroups.is_in(protocol));
-    let listed =
-        KafkaApiSpec::ALL.iter().filter(|api| has_shares || !share::REQUESTS.contains(&api.key));
-    let versions = listed.map(|api| {
+    let versions = KafkaApiSpec::ALL.iter().map(|api| {
         let (min, max) = api.versions;
         ApiVersion::default()
             .with_api_key(api.key as i16)

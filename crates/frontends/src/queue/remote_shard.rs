@@ -8,7 +8,7 @@ use duramen_client::wire::pb::duramen::v1::queue_client::QueueClient;
 use std::time::Duration;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
 /// The gRPC metadata key that names the queue shard to which a forwarded request is addressed.
 const SHARD: &str = "duramen-shard";
@@ -43,7 +43,7 @@ impl RemoteQueueShard<'_> {
         request: Q,
         call: impl AsyncFnOnce(&mut QueueClient<Channel>, Request<Q>) -> Result<Response<A>, Status>,
     ) -> Result<A, Refusal> {
-        let Self { links, queue, ref leader, namespace_id, shard, on_behalf_of, timeout: time } =
+        let Self { links, ref leader, namespace_id, shard, on_behalf_of, timeout: time, .. } =
             *self;
         let send = move |channel: Channel, mut request: Request<Q>| async move {
             request.metadata_mut().insert(SHARD, MetadataValue::from(shard));
@@ -54,13 +54,6 @@ impl RemoteQueueShard<'_> {
         };
         // Boxed, so that the futures of requests that stay on this node need no space for the call.
         let response = Box::pin(links.call(&leader.rpc_addr, time, on_behalf_of, request, send));
-        response.await.map_err(|error| match error.code() {
-            Some(Code::Unimplemented) => Refusal::failed_precondition(format!(
-                "{} leads the shard, and runs an earlier release that cannot do this. Nothing was \
-                 changed: upgrade that node, and retry",
-                queue.name_of(leader)
-            )),
-            _ => error.into(),
-        })
+        Ok(response.await?)
     }
 }

@@ -77,7 +77,6 @@ pub(crate) fn produce_error(error: pb::Error) -> ProduceError {
     };
     let detailed_reason =
         released_texts::detailed_reason(error.detailed_reason.as_deref(), &message);
-    // Older nodes send no reason, so a missing reason maps to the most common error for each code.
     match (code, error.reason.as_str()) {
         (_, "TOO_LARGE") => ProduceError::TooLarge { message, detailed_reason },
         (_, "READ_ONLY") => ProduceError::ReadOnly { message },
@@ -87,11 +86,11 @@ pub(crate) fn produce_error(error: pb::Error) -> ProduceError {
         // The rejected credentials are this node's, so the client must not be told to check its own.
         (Code::Unauthenticated, _) => ProduceError::Denied { message, detailed_reason: None },
         (Code::FailedPrecondition, _) => ProduceError::Sequence { message, fault },
-        (Code::ResourceExhausted, "DISK_FULL" | "") if retry_after_ms == 0 => {
+        (Code::ResourceExhausted, "DISK_FULL") if retry_after_ms == 0 => {
             ProduceError::DiskFull { message }
         }
         (Code::ResourceExhausted, _) => ProduceError::Overloaded { message, retry_after },
-        (Code::Unavailable, "QUARANTINED" | "") if retry_after_ms == 0 => {
+        (Code::Unavailable, "QUARANTINED") if retry_after_ms == 0 => {
             ProduceError::Quarantined { message }
         }
         // Treat all other errors as retriable. That includes an unknown topic, which the leader may not have learned of

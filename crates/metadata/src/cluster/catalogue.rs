@@ -3,8 +3,8 @@
 use super::access::Access;
 use super::shards::Shards;
 use duramen_model::{
-    Feature, GroupId, NodeId, NodeNames, NodeNotFound, Offset, ReplicaId, Term, TopicId, TopicName,
-    find_node,
+    Feature, GroupId, NodeId, NodeNames, NodeNotFound, Offset, PREVIOUS_PROTOCOL, ReplicaId, Term,
+    TopicId, TopicName, find_node,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -117,8 +117,8 @@ pub struct Placement {
     /// The replicas, in order of leader preference.
     pub replicas: Vec<Replica>,
     /// The initial voters of the Raft group. The list never changes, even after some of them are removed, because every
-    /// replica must start from the same configuration. It is empty if the first replica started as the only voter,
-    /// which is how partitions were created before protocol 2.
+    /// replica must start from the same configuration. It is empty for the cluster's first partition, whose first
+    /// replica started as the only voter.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub founders: Vec<ReplicaId>,
     /// The term of the leader that last reported the group's members; older reports are ignored.
@@ -272,6 +272,15 @@ impl Catalogue {
         let members = self.nodes.values().filter(|node| node.state != NodeState::Removed);
         let spoken = members.map(|node| node.protocol_max).min()?;
         (spoken > self.protocol).then_some(spoken)
+    }
+
+    /// Returns the members that keep a cluster of an earlier release from raising its protocol by itself, because they
+    /// have not run a newer binary yet. Returns `None` if the cluster needs no such migration.
+    pub fn migration_waits_for(&self) -> Option<Vec<NodeId>> {
+        let is_old =
+            |node: &Node| node.state != NodeState::Removed && node.protocol_max < PREVIOUS_PROTOCOL;
+        let old = self.nodes.iter().filter(|(_, node)| is_old(node)).map(|(id, _)| *id);
+        (self.is_founded() && self.protocol < PREVIOUS_PROTOCOL).then(|| old.collect())
     }
 
     /// Returns the nodes that accept new replicas.

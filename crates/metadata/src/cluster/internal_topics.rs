@@ -12,7 +12,7 @@ use super::overrides::PlacementOverrides;
 use super::voters::choose_voters;
 use crate::coverage_point;
 use crate::injected::{InjectedBug, is_injected};
-use duramen_model::{AUDIT_TOPIC, Feature, GroupId, TopicName};
+use duramen_model::{AUDIT_TOPIC, GroupId, TopicName};
 
 // Only the internal topics of the following services can have their replication factor changed.
 
@@ -27,10 +27,9 @@ pub const QUEUE_SERVICE: &str = "queue";
 pub const INTERNAL_REPLICATION_MIN: u32 = 3;
 
 /// Returns whether all applications depend on this topic, so that the placement planner raises its replication factor.
-fn is_shared(name: &TopicName, topic: &Topic, protocol: u32) -> bool {
+fn is_shared(name: &TopicName, topic: &Topic) -> bool {
     match topic.internal() {
-        Some(QUEUE_SERVICE) => Feature::SharedReplication.is_in(protocol),
-        Some(service) => [GROUPS_SERVICE, TRANSACTIONS_SERVICE].contains(&service),
+        Some(service) => [GROUPS_SERVICE, TRANSACTIONS_SERVICE, QUEUE_SERVICE].contains(&service),
         // Leave an audit topic with a low replication factor alone. The topic cannot be altered, so the operator must
         // have chosen that factor when the topic was created.
         None => {
@@ -77,12 +76,7 @@ impl Catalogue {
     /// Stored moves are replayed with these numbers, so a change of them needs a new cluster protocol.
     pub fn replica_goals(&self) -> ReplicaGoals {
         let active: Vec<_> = self.active_nodes().map(|(id, _)| id).collect();
-        // An older node would report the smaller number as a lack of replicas.
-        let widest = if self.supports(Feature::SharedReplication) {
-            choose_voters(self, &active, REPLICATION_MAX as usize).len()
-        } else {
-            active.len()
-        };
+        let widest = choose_voters(self, &active, REPLICATION_MAX as usize).len();
         ReplicaGoals { active_nodes: active.len(), widest }
     }
 
@@ -104,9 +98,10 @@ impl Catalogue {
     /// lowers the factor.
     pub(super) fn raise_shared_topic(&self) -> Option<Command> {
         let needed = self.shared_replication_factor();
-        let (name, _) = self.topics.iter().find(|(name, topic)| {
-            topic.replication_factor < needed && is_shared(name, topic, self.protocol)
-        })?;
+        let (name, _) = self
+            .topics
+            .iter()
+            .find(|(name, topic)| topic.replication_factor < needed && is_shared(name, topic))?;
         coverage_point!("controller.internal-replication-raised");
         Some(Command::AlterTopic {
             name: name.clone(),
@@ -126,7 +121,7 @@ impl Catalogue {
         topic: &Topic,
         factor: u32,
     ) -> Result<(), Rejection> {
-        let least = if is_shared(name, topic, self.protocol) {
+        let least = if is_shared(name, topic) {
             self.shared_replication_factor()
         } else if topic.internal() == Some(QUEUE_SERVICE) {
             INTERNAL_REPLICATION_MIN

@@ -7,7 +7,7 @@ use super::command::{Command, Outcome, Rejection};
 use super::quotas::QuotaChange;
 use super::users::{UserChange, Users};
 use bytes::Bytes;
-use duramen_model::{Feature, NodeId, Offset};
+use duramen_model::{NodeId, Offset};
 use serde::{Deserialize, Serialize};
 
 pub use duramen_model::{PROTOCOL, PROTOCOL_MIN};
@@ -141,18 +141,6 @@ pub(super) fn read<T: for<'a> Deserialize<'a>>(
 }
 
 impl CatalogueRecord {
-    /// Creates a command record in the form that the cluster's protocol allows. Under older protocols the record omits
-    /// the requesting client `by`, so permissions are checked only by the node that received the request.
-    pub fn command(
-        command: Command,
-        absent: Vec<NodeId>,
-        by: Option<OnBehalf>,
-        protocol: u32,
-    ) -> Self {
-        let by = if Feature::CommandsOnBehalf.is_in(protocol) { by } else { None };
-        Self::Command { command, absent, by }
-    }
-
     /// Encodes the record.
     pub fn encode(&self) -> Bytes {
         let (command, absent, by, snapshot, at, user_change, quota_change, users) =

@@ -7,7 +7,7 @@ use super::catalogue::{Catalogue, NodeState};
 use super::overrides::{PartitionPin, PlacementOverrides};
 use super::placement::rack;
 use super::voters::{FAULT_TOLERANT_VOTERS_MIN, controller_group};
-use duramen_model::{Feature, GroupId, NodeId, ReplicaId};
+use duramen_model::{GroupId, NodeId, ReplicaId};
 use std::collections::BTreeSet;
 
 /// A membership change that a leader could propose on the way to its targets.
@@ -47,15 +47,13 @@ impl VoterChange<'_> {
     }
 }
 
-/// Returns whether the voters `before` survive the loss of any zone, and those `after` do not. It is always false
-/// before the protocol with joint moves, because an older planner waits for each step before it takes the next.
+/// Returns whether the voters `before` survive the loss of any zone, and those `after` do not.
 pub(super) fn loses_tolerance(
     catalogue: &Catalogue,
     before: &BTreeSet<ReplicaId>,
     after: &BTreeSet<ReplicaId>,
 ) -> bool {
-    catalogue.supports(Feature::JointMoves)
-        && !survives_zone_loss(catalogue, after.iter().map(|id| id.node()))
+    !survives_zone_loss(catalogue, after.iter().map(|id| id.node()))
         && survives_zone_loss(catalogue, before.iter().map(|id| id.node()))
 }
 

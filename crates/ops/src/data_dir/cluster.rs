@@ -1,7 +1,7 @@
 //! Stores which cluster a data directory belongs to. A node must know that before it contacts any other node.
 
 use super::{
-    DataDir, DataDirError, INITIAL_FORMAT_VERSION, read_small, sync_directory, write_atomically,
+    DataDir, DataDirError, PREVIOUS_FORMAT_VERSION, read_small, sync_directory, write_atomically,
 };
 use duramen_model::{NodeId, TopicName};
 use serde::{Deserialize, Serialize};
@@ -87,7 +87,7 @@ impl DataDir {
         // Write `CLUSTER` last, after the other files that a cluster member needs. If a starting node finds `CLUSTER`
         // but not one of those files, it then knows that the file was lost.
         self.rewrite_replicas()?;
-        self.raise_format(INITIAL_FORMAT_VERSION)?;
+        self.raise_format(PREVIOUS_FORMAT_VERSION)?;
         let text = serde_json::to_vec(cluster).expect("the value serializes to JSON");
         write_atomically(self.path(), CLUSTER, &text)
             .map_err(|source| DataDirError::at(self.path().join(CLUSTER), source))?;

@@ -51,23 +51,15 @@ use std::sync::OnceLock;
 
 /// The newest data directory format that this build reads.
 pub const FORMAT_VERSION: u32 = 5;
-/// The format of protocol versions 7 to 16, and the first that may have a journal, cold files and transactions.
-pub const JOURNAL_FORMAT_VERSION: u32 = 3;
-/// The format version of a new data directory, and the first version that supports clusters. A version 1 directory is
-/// upgraded before its node joins a cluster. This locks out binaries that know only version 1, which would ignore the
-/// cluster and run as a standalone node.
-const INITIAL_FORMAT_VERSION: u32 = 2;
+/// The previous release's format, which is the oldest that this build writes partitions in. New directories get it, so
+/// that a node can go back to that release until its cluster's upgrade is finished.
+pub const PREVIOUS_FORMAT_VERSION: u32 = 4;
 
 /// Returns the format that a directory gets once its cluster uses `protocol`, so that older binaries refuse to open it.
 /// They would replay the controller's log differently, and then delete replicas and records that must stay, or admit
 /// clients that must be denied.
 pub fn format_of(protocol: u32) -> u32 {
-    match protocol {
-        _ if Feature::StrictAccess.is_in(protocol) => 5,
-        _ if Feature::RevocableDrops.is_in(protocol) => 4,
-        _ if Feature::Journal.is_in(protocol) => JOURNAL_FORMAT_VERSION,
-        _ => INITIAL_FORMAT_VERSION,
-    }
+    if Feature::StrictAccess.is_in(protocol) { FORMAT_VERSION } else { PREVIOUS_FORMAT_VERSION }
 }
 
 /// The subdirectory in which `duramen restore` and `duramen recover` build a data directory.
@@ -135,7 +127,7 @@ impl DataDir {
             // relies on.
             sync_directory(path).map_err(|source| DataDirError::at(path.to_owned(), source))?;
         } else {
-            write_version(path, INITIAL_FORMAT_VERSION)?;
+            write_version(path, PREVIOUS_FORMAT_VERSION)?;
         }
         let cluster =
             cluster::read_cluster_identity(path)?.map_or_else(OnceLock::new, OnceLock::from);

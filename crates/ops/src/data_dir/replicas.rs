@@ -15,8 +15,6 @@ use std::path::Path;
 const REPLICAS: &str = "replicas.json";
 /// The maximum number of bytes read from `replicas.json`. It is enough for the thousands of replicas that a node holds.
 const REPLICAS_BYTES_MAX: u64 = 16 << 20;
-/// The first data directory format version in which changes are appended to the file instead of rewriting it.
-const APPEND_FORMAT_VERSION: u32 = 3;
 /// The file is compacted (rewritten as a single list) once the appended changes are larger than both the initial list
 /// and this size.
 const CHANGES_BYTES_MIN: u64 = 64 << 10;
@@ -225,11 +223,9 @@ impl DataDir {
     pub fn change_replicas(&self, change: ReplicasChange) -> Result<(), DataDirError> {
         let mut file = self.replica_file.lock();
         let line = serde_json::to_vec(&change).expect("the value serializes to JSON");
-        let may_append = *self.version.lock() >= APPEND_FORMAT_VERSION;
         // After a failed append, the whole file is rewritten, because a second sync of the same file would not prove
         // that the data is durable.
         if let Some(ReplicaListFileSize { bytes, bytes_max }) = file.end.take()
-            && may_append
             && let grown = bytes + line.len() as u64 + 1
             && grown <= bytes_max
             && append(&self.path().join(REPLICAS), bytes, &line).is_ok()
@@ -316,10 +312,9 @@ mod tests {
         ReplicasChange { seen_incarnation: number, put: vec![record(number)], removed: Vec::new() }
     }
 
-    fn directory(format: u32, replicas: u32) -> (tempfile::TempDir, DataDir) {
+    fn directory(replicas: u32) -> (tempfile::TempDir, DataDir) {
         let base = tempfile::tempdir().unwrap();
         let data_dir = DataDir::open(base.path()).unwrap();
-        data_dir.raise_format(format).unwrap();
         data_dir.set_replicas(&list(replicas)).unwrap();
         (base, data_dir)
     }
@@ -331,7 +326,7 @@ mod tests {
     #[test]
     fn a_new_replica_takes_the_same_bytes_beside_2000_others_as_beside_20() {
         let written = [20, 2000].map(|count| {
-            let (_base, data_dir) = directory(3, count);
+            let (_base, data_dir) = directory(count);
             let before = content(&data_dir);
             data_dir.change_replicas(adding(5000)).unwrap();
             content(&data_dir).strip_prefix(&before[..]).expect("it is appended").len()
@@ -340,15 +335,8 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_of_format_2_keeps_one_json_value() {
-        let (_base, data_dir) = directory(2, 2);
-        data_dir.change_replicas(adding(3)).unwrap();
-        assert_eq!(serde_json::from_slice::<Replicas>(&content(&data_dir)).unwrap(), list(3));
-    }
-
-    #[test]
     fn a_crash_at_any_byte_of_a_change_leaves_the_list_before_it() {
-        let (base, data_dir) = directory(3, 1);
+        let (base, data_dir) = directory(1);
         data_dir.change_replicas(adding(2)).unwrap();
         let before = content(&data_dir).len();
         data_dir.change_replicas(adding(3)).unwrap();
@@ -363,7 +351,6 @@ mod tests {
         drop(data_dir);
         fs::write(base.path().join(REPLICAS), &whole[..before + 9]).unwrap();
         let data_dir = DataDir::open(base.path()).unwrap();
-        data_dir.raise_format(3).unwrap();
         assert_eq!(data_dir.replicas().unwrap(), list(2));
         data_dir.change_replicas(adding(3)).unwrap();
         assert_eq!(data_dir.replicas().unwrap(), list(3), "the torn line is gone");
@@ -371,7 +358,7 @@ mod tests {
 
     #[test]
     fn damage_in_the_last_change_is_not_taken_for_a_crash() {
-        let (_base, data_dir) = directory(3, 1);
+        let (_base, data_dir) = directory(1);
         data_dir.change_replicas(adding(2)).unwrap();
         let whole = content(&data_dir);
         for at in 0..whole.len() - 1 {
@@ -383,7 +370,7 @@ mod tests {
 
     #[test]
     fn a_changed_id_or_name_is_damage_unless_an_older_release_wrote_the_record() {
-        let (_base, data_dir) = directory(3, 1);
+        let (_base, data_dir) = directory(1);
         data_dir.change_replicas(adding(2)).unwrap();
         let text = String::from_utf8(content(&data_dir)).unwrap();
         for number in [1, 2] {
@@ -399,7 +386,7 @@ mod tests {
 
     #[test]
     fn changes_do_not_grow_the_file_for_ever_and_a_lost_file_is_written_again() {
-        let (base, data_dir) = directory(3, 200);
+        let (base, data_dir) = directory(200);
         for _ in 0..10 {
             let all = ReplicasChange { put: list(200).replicas, ..ReplicasChange::default() };
             data_dir.change_replicas(all).unwrap();

@@ -28,7 +28,7 @@ fn a_missing_directory_is_made_with_what_is_missing_above_it() {
     let base = temporary();
     let path = base.path().join("a/b/c");
     let data_dir = DataDir::open(&path).unwrap();
-    assert_eq!(fs::read_to_string(path.join("VERSION")).unwrap(), "2\n");
+    assert_eq!(fs::read_to_string(path.join("VERSION")).unwrap(), "4\n");
     assert!(uuid::Uuid::parse_str(data_dir.node_id()).is_ok());
 }
 
@@ -235,7 +235,7 @@ fn a_directory_of_format_1_keeps_it_until_it_joins_a_cluster() {
     let data_dir = DataDir::open(base.path()).unwrap();
     assert_eq!(version(), "1\n", "a program of then can still open it");
     data_dir.set_cluster(&member("c1", 1)).unwrap();
-    assert_eq!(version(), "2\n", "now it would go on alone with what is shared");
+    assert_eq!(version(), "4\n", "now it would go on alone with what is shared");
 }
 
 #[test]

@@ -38,7 +38,6 @@ impl ConsumerGroupWithOffsets {
         let has_members = self.has_members();
         self.check_offset_limit(&commit.offsets)?;
         self.check_room_for(&commit.offsets, step)?;
-        let stores_topic = step.topics.version().stores_topic_ids;
         let recent = Timestamp(step.now.wall.0.saturating_sub(RENEWED_AFTER_MS));
         for (partition, position) in commit.offsets {
             // Consumers commit every few seconds even if their offsets are unchanged, so skip the write in that case.
@@ -52,7 +51,7 @@ impl ConsumerGroupWithOffsets {
                 committed: position,
                 committed_at: step.now.wall,
                 topic,
-                stores_topic,
+                stores_topic: true,
             };
             let key = stored::offset_key(&self.id, &partition);
             step.change(key, Some(stored::encode_offset(&committed)));

@@ -118,7 +118,7 @@ impl ConsumerGroupWithOffsets {
     /// Persists the group's generation, members and assignments.
     pub fn store(&mut self, step: &mut GroupEventInputsAndEffects) {
         self.stored_at = step.now.wall;
-        let record = stored::encode_group(self, step.topics.version().stores_owners);
+        let record = stored::encode_group(self);
         self.record = Some(record.clone());
         step.change(stored::group_key(&self.id), Some(record));
     }

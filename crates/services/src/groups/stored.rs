@@ -116,9 +116,8 @@ pub(super) fn read_offset(value: &[u8]) -> Result<CommittedOffsetEntry, Unreadab
     reader.end(CommittedOffsetEntry { committed: position, committed_at: at, topic, stores_topic })
 }
 
-pub(super) fn encode_group(group: &ConsumerGroupWithOffsets, may_store_owners: bool) -> Bytes {
-    let has_owners =
-        may_store_owners && group.members.values().any(|member| member.owner.is_some());
+pub(super) fn encode_group(group: &ConsumerGroupWithOffsets) -> Bytes {
+    let has_owners = group.members.values().any(|member| member.owner.is_some());
     let mut value = vec![if has_owners { VERSION_WITH_OWNERS } else { VERSION }];
     value.put_i32(group.generation);
     value.put_i64(group.stored_at.0);

@@ -29,12 +29,6 @@ pub struct TopicMetadataVersion {
     pub newest: TopicId,
     /// The number of deleted topics.
     pub deleted: usize,
-    /// Whether all nodes can read offset records that include a topic id.
-    pub stores_topic_ids: bool,
-    /// Whether all nodes can read member records that include the epoch of each partition.
-    pub stores_epochs: bool,
-    /// Whether all nodes can read records that include the authenticated client of each member.
-    pub stores_owners: bool,
 }
 
 impl ConsumerGroupWithOffsets {
@@ -70,9 +64,6 @@ impl ConsumerGroupWithOffsets {
 
     /// Rewrites up to `count` old offset records to include their topic id. Returns `true` if none remain to rewrite.
     pub fn store_topic_ids(&mut self, count: usize, step: &mut GroupEventInputsAndEffects) -> bool {
-        if !step.topics.version().stores_topic_ids {
-            return true;
-        }
         let all = self.offsets.iter_mut();
         let mut left = all.filter(|(_, known)| !known.stores_topic && known.topic.is_some());
         for (at, committed) in left.by_ref().take(count) {

@@ -46,9 +46,6 @@ const SEQUENCES: u64 = 1 << 31;
 const EPOCHS: u32 = 1 << 15;
 /// The approximate memory use of a pending result in bytes, excluding its key, value and client name.
 const OVERHEAD_BYTES: usize = 256;
-/// [`JobResultOutbox::rewrite`] stores the pending results for a target partition again only if they total at most this
-/// many bytes. They are written together, so the limit is well below the maximum batch size.
-const REWRITTEN_BYTES_MAX: usize = 10 << 20;
 
 /// The partition to which a job result is appended, as a topic id and a partition index.
 pub type ResultPartition = (u32, u32);
@@ -107,8 +104,6 @@ pub struct JobResultDeliveryReport {
     pub rejected: Option<RejectedJobResult>,
     /// A human-readable reason for the rejection, which names the partition.
     pub error: String,
-    /// Whether all nodes can read sequence records in which an epoch begins at a result number other than 0.
-    pub is_upgraded: bool,
 }
 
 /// A job result that its target partition rejected.
@@ -305,10 +300,6 @@ impl JobResultOutbox {
             JobResultRejectionCause::Rejected => self.take_oldest(target, 1, changes),
             JobResultRejectionCause::OutOfSequence | JobResultRejectionCause::Fenced => Vec::new(),
         };
-        if !progress.is_upgraded {
-            self.rewrite(target, changes);
-            return rejected;
-        }
         let last = match cause {
             // Keep the epoch, because the partition may already have stored later results. If it has not, it will
             // reject the next result as out of sequence, and a new epoch begins then.
@@ -340,28 +331,6 @@ impl JobResultOutbox {
             taken.push((id, result));
         }
         taken
-    }
-
-    /// Begins a new producer epoch in a way that nodes with cluster protocol 6 understand. Renumbers all pending
-    /// results for `target` from 0, and stores them again. Does nothing if they are too large to store in one step.
-    fn rewrite(&mut self, target: ResultPartition, changes: &mut Vec<KeyValueUpdate>) {
-        let mut sum = 0;
-        let is_too_much = self.waiting(target).any(|(_, result)| {
-            sum += bytes(result);
-            sum > REWRITTEN_BYTES_MAX
-        });
-        if is_too_much {
-            return;
-        }
-        let epoch = (self.numbers(target).epoch + 1) % EPOCHS;
-        let results: Vec<_> = self.waiting(target).cloned().collect();
-        let next = results.len() as u64;
-        for (number, (id, result)) in (0..).zip(results) {
-            let result = StoredJobResult { epoch, number, ..result };
-            changes.push(change(id, &result));
-            self.insert(id, result);
-        }
-        self.set_numbers(target, JobResultProducerState { epoch, next, first: 0 }, changes);
     }
 }
 

@@ -8,7 +8,7 @@ use duramen_model::memory::MemoryPool;
 use duramen_model::{GroupId, NodeId, TopicId};
 use futures_util::future::BoxFuture;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -54,7 +54,6 @@ pub(crate) struct NodeHistoryState {
     /// Access to the rest of the cluster. The reference is weak to avoid a cycle, because the cluster's components own
     /// the replicas, which own this context.
     peers: OnceLock<Weak<dyn ColdFilePeerClient>>,
-    are_cold_files_allowed: AtomicBool,
     /// Notified when a replica asks which of its tombstones may expire.
     pub expiry_limit_requested: Notify,
 }
@@ -66,11 +65,6 @@ impl NodeHistoryState {
 
     pub fn connect(&self, peers: Weak<dyn ColdFilePeerClient>) {
         self.peers.get_or_init(|| peers);
-    }
-
-    /// Allows cold files from now on. Called once the cluster's protocol and the data directory's format support them.
-    pub fn allow_cold_files(&self) {
-        self.are_cold_files_allowed.store(true, Ordering::Release);
     }
 
     /// Has the replicas' settings brought up to date, and returns whether that has succeeded in time.
@@ -101,10 +95,9 @@ impl NodeHistoryState {
         self.peers.get()?.upgrade()?.is_upgraded_topic(topic)
     }
 
-    /// Returns access to the other nodes, or `None` while this node is not yet allowed to write cold files.
+    /// Returns access to the other nodes, or `None` while this node is starting or stopping.
     pub(super) fn peers(&self) -> Option<Arc<dyn ColdFilePeerClient>> {
-        let peers = self.peers.get()?;
-        if self.are_cold_files_allowed.load(Ordering::Acquire) { peers.upgrade() } else { None }
+        self.peers.get()?.upgrade()
     }
 }
 

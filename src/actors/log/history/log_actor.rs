@@ -64,7 +64,7 @@ impl Handler<HistoryEvent> for LogActor {
     type Result = ();
 
     fn handle(&mut self, HistoryEvent(event): HistoryEvent, context: &mut Self::Context) {
-        // A snapshot offer is ignored while cold files are not allowed. That is safe, because the leader resends its
+        // A snapshot offer is ignored while the node is starting. That is safe, because the leader resends its
         // snapshot.
         if !matches!(event, Event::Offered(_)) || self.plan.shared.history.peers().is_some() {
             self.step(event, context);

@@ -155,7 +155,7 @@ impl EvaluationRun {
 }
 
 fn command(command: Command, by: Option<OnBehalf>) -> CatalogueRecord {
-    CatalogueRecord::command(command, Vec::new(), by, PROTOCOL)
+    CatalogueRecord::Command { command, absent: Vec::new(), by }
 }
 
 fn draw_permission(chance: &mut Chance) -> (&'static str, Resource) {

@@ -11,7 +11,6 @@ use duramen_frontends::net::drain::GracefulShutdownSignal;
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::Catalogue;
-use duramen_model::Feature;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -65,11 +64,6 @@ pub(super) async fn hold(
     let BackupAndRestoreApis { api, drain, .. } = admin.backups()?.clone();
     let catalogue = admin.view.whole_catalogue().await.map_err(Refusal::from)?;
     check_may_back_up(&auth, &catalogue)?;
-    if !catalogue.supports(Feature::Backups) {
-        let reason = "no backup can be made before the upgrade is finished: upgrade all nodes, then \
-             run `duramen cluster finish-upgrade`";
-        return Err(Refusal::failed_precondition(reason).into());
-    }
     let (responses, receiver) = mpsc::channel(2);
     let mut call = BackupSession { admin: admin.clone(), auth, node: api.hold(), steps, responses };
     call.auth.audit_admin_action(AUDIT_DESCRIPTION.into(), "begun".into());

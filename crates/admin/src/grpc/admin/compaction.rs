@@ -5,7 +5,7 @@ use super::arguments::find_topic;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::cluster::Topic;
-use duramen_model::{Feature, TopicName};
+use duramen_model::TopicName;
 
 impl AdminService {
     /// Returns the compaction status of all replicas of a topic. With `start`, first requests a compaction run on each
@@ -18,7 +18,7 @@ impl AdminService {
         let catalogue = self.view.catalogue_with(name).await?;
         let topic = find_topic(&catalogue, name)?;
         if start {
-            check_supports_compaction(name, topic, catalogue.protocol)?;
+            check_supports_compaction(name, topic)?;
         }
         let compaction = self.compaction.as_ref();
         let compaction =
@@ -27,17 +27,7 @@ impl AdminService {
     }
 }
 
-fn check_supports_compaction(
-    name: &TopicName,
-    topic: &Topic,
-    protocol: u32,
-) -> Result<(), Refusal> {
-    if !Feature::ColdFiles.is_in(protocol) {
-        return Err(Refusal::failed_precondition(
-            "no topic is compacted before the upgrade is finished: upgrade all nodes, then run \
-             `duramen cluster finish-upgrade`",
-        ));
-    }
+fn check_supports_compaction(name: &TopicName, topic: &Topic) -> Result<(), Refusal> {
     if topic.settings.asks_compaction() || topic.settings.record_bytes().is_some() {
         return Ok(());
     }

@@ -139,12 +139,8 @@ impl pb::restores_server::Restores for RestoresService {
             && let Some(term) = term_before
         {
             let node = control.node().ok_or_else(|| Refusal::unavailable(CATALOGUE_BEHIND))?;
-            let supports_term = control.catalogue().supports(Feature::RestoreFillTerm);
-            let step = Command::Restore(if supports_term {
-                RestoreStep::FillAtTerm { topic, partition, node, start, term }
-            } else {
-                RestoreStep::Fill { topic, partition, node, start }
-            });
+            let step =
+                Command::Restore(RestoreStep::FillAtTerm { topic, partition, node, start, term });
             // This step gets no audit log entry, because the entries for the start and the end of the restore already
             // cover all its partitions.
             let filled = async {

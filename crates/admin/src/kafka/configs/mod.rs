@@ -15,9 +15,8 @@ use duramen_frontends::kafka::TopicDefaults;
 use duramen_frontends::kafka::admin::{Code, KafkaError};
 use duramen_metadata::cluster::kafka_ranges::range_violation;
 use duramen_metadata::cluster::{
-    CLEANUP, CLEANUP_KEEP, CLEANUP_NONE, MESSAGE_BYTES_MAX, RENAMED, RecordRules, TopicSettings,
-    UNLIMITED, check_settings, has_no_effect, is_storable, is_topic_only, kafka_settings,
-    native_setting_name,
+    CLEANUP, CLEANUP_KEEP, CLEANUP_NONE, MESSAGE_BYTES_MAX, RENAMED, TopicSettings, check_settings,
+    is_storable, kafka_settings, native_setting_name,
 };
 use duramen_model::Feature;
 use std::collections::BTreeMap;
@@ -29,7 +28,7 @@ const DURABILITY: &str = "durability";
 const SOURCE_TOPIC: i8 = 1;
 const SOURCE_DEFAULT: i8 = 5;
 /// The stored `retention_bytes` of a topic that has no retention limits but is not compacted. It is the same size as in
-/// [`UNLIMITED`], written in another unit. The spelling must differ, because older versions store
+/// `UNLIMITED`, written in another unit. The spelling must differ, because older versions store
 /// `cleanup.policy=compact` as exactly the `UNLIMITED` strings, so a topic with those strings is reported as compacted.
 const UNLIMITED_BYTES: (&str, &str) = ("retention_bytes", "1073741824GiB");
 
@@ -125,9 +124,6 @@ impl TopicSettingsWithDefaults<'_> {
     }
 
     /// Returns the settings to store for a new topic.
-    ///
-    /// Some values cannot be stored until a cluster upgrade has finished. If the topic behaves the same without such a
-    /// value, the value is omitted rather than rejected, so that applications that create topics at startup still work.
     pub fn create(&self, edits: &ConfigEdits<'_>) -> Result<TopicSettings, KafkaError> {
         self.settings_to_store(&self.edit(KafkaConfigValues::new(), edits)?)
     }
@@ -145,18 +141,6 @@ impl TopicSettingsWithDefaults<'_> {
             edits,
         )?;
         let after = self.settings_to_store(&wanted)?;
-        let is_named = |name: &str| edits.iter().any(|(named, _)| *named == name);
-        let resulting = TopicSettingsWithDefaults { stored: &after, ..*self }.describe();
-        let is_shown = |name: &str, value: &str| {
-            resulting.iter().any(|config| config.name == name && config.value == value)
-        };
-        // During an upgrade, fail if a requested value cannot be stored yet. Settings without effect are exempt, so
-        // that applications that set them at startup keep working.
-        let mut needed = wanted.iter().filter(|(name, _)| is_named(name) && !has_no_effect(name));
-        let lost = needed.find(|(name, value)| !is_shown(name, value));
-        if let Some((name, value)) = lost {
-            return Err(self.needs_upgrade(&format!("{name}={value}")));
-        }
         let before = &self.stored.0;
         let removed = before.keys().filter(|key| !after.0.contains_key(*key));
         let mut changes: BTreeMap<_, _> = removed.map(|key| (key.clone(), String::new())).collect();
@@ -269,9 +253,6 @@ impl TopicSettingsWithDefaults<'_> {
             after.0.entry(CLEANUP.into()).or_insert_with(|| CLEANUP_KEEP.into());
         }
         let keeps_all = policy.is_some_and(|policy| !policy.contains(DELETE));
-        if !Feature::KafkaSettings.is_in(self.protocol) && !after.is_tiered() {
-            self.for_old_nodes(&mut after, keeps_all)?;
-        }
         if !keeps_all && after.looks_compacted() {
             after.0.insert(UNLIMITED_BYTES.0.into(), UNLIMITED_BYTES.1.into());
         }
@@ -280,37 +261,6 @@ impl TopicSettingsWithDefaults<'_> {
         let before = Some(self.stored).filter(|stored| stored.is_tiered());
         after.check_together(before, self.protocol).map_err(|error| invalid(error.message))?;
         Ok(after)
-    }
-
-    /// Rewrites `settings` to equivalent ones that nodes of older versions understand.
-    fn for_old_nodes(
-        &self,
-        settings: &mut TopicSettings,
-        keeps_all: bool,
-    ) -> Result<(), KafkaError> {
-        let rules = settings.record_rules();
-        let bytes_max = rules.bytes_max.filter(|max| *max < self.defaults.batch_bytes_max);
-        if bytes_max.is_some() {
-            return Err(self.needs_upgrade(MESSAGE_BYTES_MAX));
-        }
-        if (RecordRules { bytes_max, ..rules }) != RecordRules::default() {
-            return Err(self.needs_upgrade("message.timestamp.*"));
-        }
-        settings.0.retain(|key, _| !is_topic_only(key));
-        if keeps_all {
-            settings.0.extend(UNLIMITED.map(|(key, value)| (key.to_owned(), value.to_owned())));
-        }
-        Ok(())
-    }
-
-    fn needs_upgrade(&self, what: &str) -> KafkaError {
-        let message = format!(
-            "{what} needs protocol {} for this topic, and the cluster speaks {}: \
-             upgrade all nodes, then run `duramen cluster finish-upgrade`",
-            Feature::KafkaSettings.since(),
-            self.protocol
-        );
-        (Code::PolicyViolation, message)
     }
 }
 

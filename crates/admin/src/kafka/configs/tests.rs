@@ -1,12 +1,11 @@
 //! Tests the translation between Kafka's topic configs and a topic's stored settings.
 
 use super::*;
-use duramen_metadata::cluster::{Catalogue, Command, NodeReport, PROTOCOL_MIN};
+use duramen_metadata::cluster::{Catalogue, Command, NodeReport, PROTOCOL_MIN, UNLIMITED};
 use duramen_model::{Chance, Feature, TopicName};
 use std::time::Duration;
 
 const LONG_MAX: &str = "9223372036854775807";
-const OLD: u32 = Feature::KafkaSettings.since() - 1;
 
 /// A test fixture that holds the topic under test in a real catalogue.
 struct TopicConfigFixture {
@@ -68,9 +67,11 @@ impl TopicConfigFixture {
         Self::create(Feature::KafkaSettings.since(), text).unwrap()
     }
 
-    /// Creates a topic under the cluster protocol version `OLD`, and then upgrades the cluster to the next one.
-    fn upgraded(text: &str) -> Self {
-        let mut topic = Self::create(OLD, text).unwrap();
+    /// Creates a compacted topic as protocol 6 stored it.
+    fn compacted_before_protocol_7() -> Self {
+        let mut topic = Self::new("");
+        topic.catalogue.protocol = 6;
+        topic.set_natively(&UNLIMITED);
         topic.catalogue.protocol = Feature::KafkaSettings.since();
         topic
     }
@@ -178,8 +179,11 @@ fn after_any_changes_clients_read_what_they_set_and_only_delete_expires() {
     ];
     for seed in 0..100 {
         let mut chance = Chance::new(seed);
-        let mut topic =
-            TopicConfigFixture::upgraded(["", "cleanup.policy=compact"][seed as usize % 2]);
+        let mut topic = if seed % 2 == 0 {
+            TopicConfigFixture::new("")
+        } else {
+            TopicConfigFixture::compacted_before_protocol_7()
+        };
         let mut model = topic.configs().topic_overrides();
         for _ in 0..20 {
             let (name, values) = choices[chance.below(5) as usize];
@@ -277,7 +281,7 @@ fn replacing_all_settings_keeps_those_that_clients_do_not_see() {
 
 #[test]
 fn a_topic_that_was_compact_before_the_upgrade_never_gets_that_cleanup_unasked() {
-    let mut topic = TopicConfigFixture::upgraded("cleanup.policy=compact");
+    let mut topic = TopicConfigFixture::compacted_before_protocol_7();
     topic.alter(&topic.all(), true).unwrap();
     assert!(topic.stored().looks_compacted());
     topic.alter("cleanup.policy=compact retention.ms=1000", false).unwrap();
@@ -305,47 +309,6 @@ fn a_compact_that_was_stored_without_effect_gets_none_by_the_upgrade_or_by_writi
             assert_eq!(topic.alter(wrong, false), Err(Code::InvalidConfig), "{wrong}");
         }
     }
-}
-
-#[test]
-fn before_the_upgrade_is_finished_a_new_topic_behaves_as_asked_or_is_rejected() {
-    for (text, expires) in [
-        ("cleanup.policy=compact retention.ms=1000", false),
-        ("retention.ms=1000 cleanup.policy=compact message.timestamp.type=CreateTime", false),
-        ("retention.ms=1000 cleanup.policy=compact,delete flush.ms=5", true),
-        ("retention.ms=-1 retention.bytes=-1 cleanup.policy=delete", false),
-    ] {
-        let mut topic = TopicConfigFixture::create(OLD, text).unwrap();
-        assert_eq!(topic.expires(), expires, "{text}");
-        assert_eq!(topic.stored().looks_compacted(), !text.contains(DELETE), "{text}");
-        let before = topic.all();
-        topic.alter(&before, true).unwrap();
-        assert_eq!((topic.all(), topic.expires()), (before, expires), "written back");
-    }
-    for text in [
-        "max.message.bytes=1000",
-        "message.timestamp.type=LogAppendTime",
-        "message.timestamp.after.max.ms=1",
-    ] {
-        assert_eq!(
-            TopicConfigFixture::create(OLD, text).err(),
-            Some(Code::PolicyViolation),
-            "{text}"
-        );
-    }
-}
-
-#[test]
-fn before_the_upgrade_is_finished_a_change_reads_back_or_is_rejected() {
-    let mut topic = TopicConfigFixture::create(OLD, "cleanup.policy=compact").unwrap();
-    for text in ["retention.ms=1000", "cleanup.policy+delete"] {
-        assert_eq!(topic.alter(text, false), Err(Code::PolicyViolation), "{text}");
-    }
-    topic.alter("min.insync.replicas=3", false).expect("it has no effect");
-    topic.alter("cleanup.policy=delete", false).unwrap();
-    assert_eq!(topic.own(), "retention.bytes=-1 retention.ms=-1");
-    topic.alter("retention.ms=1000", false).unwrap();
-    assert!(topic.expires());
 }
 
 #[test]

@@ -186,9 +186,4 @@ pub enum ShareGroupError {
          several groups"
     )]
     TooLarge,
-    #[error("{NOT_UPGRADED}")]
-    NotUpgraded,
 }
-
-const NOT_UPGRADED: &str =
-    "share groups cannot be used yet: upgrade all nodes, then run `duramen cluster finish-upgrade`";

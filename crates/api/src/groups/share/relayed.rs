@@ -228,10 +228,3 @@ impl From<GroupError> for RelayError {
         }
     }
 }
-
-impl RelayError {
-    /// Returns the error for a cluster whose upgrade is not finished.
-    pub fn not_upgraded() -> Self {
-        Self::Impossible(super::NOT_UPGRADED.into())
-    }
-}

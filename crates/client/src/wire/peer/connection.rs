@@ -21,7 +21,7 @@ pub const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// frame whenever an acknowledgement repeats the previous count.
 pub const PROCESS_HEADER: &str = "duramen-process";
 /// The gRPC metadata key with which a node's response offers to accept a second stream for entries, and to read
-/// `PeerFrame.parts` and `PeerFrame.wants_ack`.
+/// `PeerFrame.parts` and `PeerFrame.wants_ack`. Only nodes of 0.5.0 check it.
 pub const FLOW_CONTROL_HEADER: &str = "duramen-flow-control";
 /// The gRPC metadata key that marks that second stream.
 pub const ENTRIES_HEADER: &str = "duramen-entries";
@@ -41,8 +41,6 @@ pub struct PeerClient {
 pub struct FrameAckStream {
     address: String,
     notices: Streaming<pb::PeerNotice>,
-    takes_commits: bool,
-    has_flow_control: bool,
 }
 
 /// The reason that a node refused [`PeerClient::join`] or [`PeerClient::change`].
@@ -203,14 +201,8 @@ impl PeerClient {
         let response =
             response.ok_or_else(|| timed_out(self.options.connect_timeout(), &self.address))?;
         let response = response.map_err(|status| ClientError::of(status, &self.address))?;
-        let has_flow_control = response.metadata().contains_key(FLOW_CONTROL_HEADER);
         let notices = response.into_inner();
-        Ok(FrameAckStream {
-            address: self.address.clone(),
-            notices,
-            takes_commits: false,
-            has_flow_control,
-        })
+        Ok(FrameAckStream { address: self.address.clone(), notices })
     }
 }
 
@@ -239,18 +231,6 @@ impl FrameAckStream {
     pub async fn next(&mut self) -> Result<Option<u64>, ClientError> {
         let notice = self.notices.message().await;
         let notice = notice.map_err(|status| ClientError::of(status, &self.address))?;
-        self.takes_commits |= notice.is_some_and(|notice| notice.takes_commits);
         Ok(notice.map(|notice| notice.frames))
-    }
-
-    /// Returns whether the other node has sent the [`FLOW_CONTROL_HEADER`].
-    pub fn has_flow_control(&self) -> bool {
-        self.has_flow_control
-    }
-
-    /// Returns whether the other node has announced that it understands commit notices, the one-way messages in which a
-    /// leader tells a follower what is committed.
-    pub fn takes_commits(&self) -> bool {
-        self.takes_commits
     }
 }

@@ -22,4 +22,4 @@ pub use convert::{
 
 pub use proof::PeerProof;
 
-pub use duramen_model::{PROTOCOL as PROTOCOL_MAX, PROTOCOL_MIN};
+pub use duramen_model::{PREVIOUS_PROTOCOL as PROTOCOL_MIN, PROTOCOL as PROTOCOL_MAX};

@@ -36,20 +36,8 @@ use duramen_api::groups::share::{
     RelayError, RelayedShareRequest, RelayedShareResponse, ShareGroupError,
 };
 use duramen_metadata::access::{Action, Named};
-use kafka_protocol::messages::ApiKey;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
-
-/// The requests that `ApiVersions` lists only once all nodes support share groups.
-pub const REQUESTS: [ApiKey; 7] = [
-    ApiKey::ShareGroupHeartbeat,
-    ApiKey::ShareGroupDescribe,
-    ApiKey::ShareFetch,
-    ApiKey::ShareAcknowledge,
-    ApiKey::DescribeShareGroupOffsets,
-    ApiKey::AlterShareGroupOffsets,
-    ApiKey::DeleteShareGroupOffsets,
-];
 
 /// How long a request waits for a coordinator that is being elected.
 const ELECTION_MAX: Duration = Duration::from_secs(5);

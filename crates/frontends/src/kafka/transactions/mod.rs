@@ -86,7 +86,6 @@ fn code(error: TransactionError, knows_fenced: bool) -> Code {
         }
         TransactionError::NotOwner => Code::TransactionalIdAuthorizationFailed,
         TransactionError::NotCoordinator => Code::NotCoordinator,
-        TransactionError::TooEarly => Code::UnsupportedVersion,
         TransactionError::Newer | TransactionError::NodeDenied => Code::CoordinatorNotAvailable,
     }
 }

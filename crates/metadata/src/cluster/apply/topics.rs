@@ -181,7 +181,7 @@ impl Catalogue {
     }
 
     /// Chooses the nodes for the replicas of new partitions. All replicas of a partition are voters from the start,
-    /// because there is no data to catch up on. Before protocol 2, the first replica starts the Raft group alone.
+    /// because there is no data to catch up on.
     fn place(
         &mut self,
         topic: &Topic,
@@ -199,23 +199,18 @@ impl Catalogue {
         if nodes.is_empty() {
             return Err(not_now("no node accepts replicas: all of them are leaving"));
         }
-        let begin_together = self.supports(Feature::AllInitialVoters);
         let mut placed = Vec::new();
         for _ in 0..partitions {
             let mut placement = Placement::default();
             while (placement.replicas.len() as u32) < topic.replication_factor {
                 let is_first = placement.replicas.is_empty();
                 let Some(node) = loads.choose(self, &placement, nodes, is_first) else { break };
-                let begins = is_first || begin_together;
-                let state = if begins { ReplicaState::Member } else { ReplicaState::Joining };
                 self.last_incarnation += 1;
                 let id = ReplicaId::new(node, self.last_incarnation);
-                placement.replicas.push(Replica { id, state });
+                placement.replicas.push(Replica { id, state: ReplicaState::Member });
                 loads.add(node, is_first);
             }
-            if begin_together {
-                placement.founders = placement.wanted();
-            }
+            placement.founders = placement.wanted();
             placed.push(placement);
         }
         Ok(placed)

@@ -19,9 +19,7 @@ impl PlacementPlanner<'_> {
         let active = self.catalogue.active_nodes().map(|(id, _)| id);
         let able = active.filter(|id| {
             let node = self.node(*id);
-            node.can_store()
-                && !node.is_in_maintenance()
-                && (node.capacity_bytes().is_some() || !node.sends_status)
+            node.can_store() && !node.is_in_maintenance() && node.capacity_bytes().is_some()
         });
         able.collect()
     }

@@ -6,7 +6,7 @@ use crate::cluster::catalogue::{Replica, ReplicaState};
 use crate::cluster::command::Command;
 use crate::cluster::view::{NodeImpairment, RemovalRisk, ReplicaCondition, Room, check_removal};
 use crate::injected::{InjectedBug, is_injected};
-use duramen_model::{Feature, GroupId, NodeId, ReplicaId};
+use duramen_model::{GroupId, NodeId, ReplicaId};
 use std::cmp::Reverse;
 
 /// The maximum number of new replicas that may be joining their Raft groups at once. Each of them copies a partition
@@ -124,7 +124,7 @@ impl PlacementPlanner<'_> {
     /// refuses to remove it. Adding it again lets a later step make a better choice.
     fn wrongly_dropped(&self, partition: PlannedPartition<'_>) -> Option<NodeId> {
         let leaving = leaving_replicas(partition);
-        if leaving.is_empty() || !self.catalogue.supports(Feature::RevocableDrops) {
+        if leaving.is_empty() {
             return None;
         }
         let replicas = self.conditions(partition);

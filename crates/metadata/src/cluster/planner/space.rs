@@ -42,8 +42,8 @@ pub(super) struct PartitionSize {
 pub(super) struct PartitionSizes {
     reported: BTreeMap<GroupId, u64>,
     average_bytes: u64,
-    /// The size from which a partition is large, or `None` while a node is too old to report sizes.
-    large_from_bytes: Option<u64>,
+    /// The size from which a partition is large.
+    large_from_bytes: u64,
     /// The bytes of each active node if all held the same.
     bytes_per_node: f64,
 }
@@ -67,11 +67,10 @@ impl PartitionSizes {
             smaller_bytes += *bytes as f64;
             smaller_bytes > total_bytes * SMALL_SHARE_MAX
         });
-        let all_report = catalogue.active_nodes().all(|(id, _)| snapshot.node(id).sends_status);
         Self {
             reported,
             average_bytes: (total_bytes / ascending.len().max(1) as f64) as u64,
-            large_from_bytes: all_report.then(|| first_large.unwrap_or(0).max(LARGE_BYTES_MIN)),
+            large_from_bytes: first_large.unwrap_or(0).max(LARGE_BYTES_MIN),
             bytes_per_node: replicated_bytes / catalogue.active_nodes().count().max(1) as f64,
         }
     }
@@ -80,10 +79,8 @@ impl PartitionSizes {
         let reported = self.reported.get(&group).copied();
         PartitionSize {
             bytes: reported.unwrap_or(self.average_bytes),
-            is_large: reported
-                .zip(self.large_from_bytes)
-                .is_some_and(|(bytes, from)| bytes >= from),
-            is_awaited: reported.is_none() && self.large_from_bytes.is_some(),
+            is_large: reported.is_some_and(|bytes| bytes >= self.large_from_bytes),
+            is_awaited: reported.is_none(),
         }
     }
 }
@@ -91,7 +88,7 @@ impl PartitionSizes {
 /// The bytes on one node, once the copies under way have ended.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct DiskLoad {
-    /// The node's capacity. It is infinite for a node that is too old to report it, and `None` until a newer node has.
+    /// The node's capacity, or `None` until the node has reported it.
     capacity_bytes: Option<f64>,
     /// The size of all replicas, including those that are leaving but not deleted yet.
     used_bytes: f64,
@@ -177,8 +174,7 @@ impl DiskLoads {
     pub fn of(catalogue: &Catalogue, snapshot: &ClusterSnapshot, sizes: &PartitionSizes) -> Self {
         let of_average = AVERAGE_BYTES_PRESSURE / sizes.bytes_per_node.max(1.0);
         let empty = snapshot.members().map(|(id, view)| {
-            let reported = view.capacity_bytes().map(|bytes| bytes.max(1) as f64);
-            let capacity_bytes = if view.sends_status { reported } else { Some(f64::INFINITY) };
+            let capacity_bytes = view.capacity_bytes().map(|bytes| bytes.max(1) as f64);
             let pressure_per_byte = capacity_bytes.map_or(0.0, f64::recip) + of_average;
             (id, DiskLoad { capacity_bytes, pressure_per_byte, ..DiskLoad::default() })
         });

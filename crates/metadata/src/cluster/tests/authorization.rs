@@ -24,8 +24,7 @@ impl CatalogueLogFixture {
     }
 
     fn fold(&mut self, command: Command, by: Option<OnBehalf>) -> Result<Outcome, Rejection> {
-        let protocol = self.replay.catalogue().unwrap().protocol.max(PROTOCOL);
-        let record = CatalogueRecord::command(command, Vec::new(), by, protocol);
+        let record = CatalogueRecord::Command { command, absent: Vec::new(), by };
         let bytes = record.encode();
         assert_eq!(CatalogueRecord::decode(&bytes), Ok(record));
         self.records.push(bytes.clone());
@@ -147,10 +146,9 @@ fn old_records_are_read_and_a_cluster_with_an_old_protocol_gets_no_new_fields() 
     let old = br#"{"v":1,"command":{"DeleteTopic":{"name":"x"}}}"#;
     let command = Command::DeleteTopic { name: topic("x") };
     let read = CatalogueRecord::decode(old).unwrap();
-    assert_eq!(read, CatalogueRecord::command(command.clone(), Vec::new(), None, 2));
-    let for_older = CatalogueRecord::command(command.clone(), Vec::new(), by("alice"), 2);
-    assert_eq!(&*for_older.encode(), old);
-    let for_own = CatalogueRecord::command(command, Vec::new(), by("alice"), PROTOCOL).encode();
+    let record = |by| CatalogueRecord::Command { command: command.clone(), absent: Vec::new(), by };
+    assert_eq!((read, &*record(None).encode()), (record(None), &old[..]));
+    let for_own = record(by("alice")).encode();
     assert!(String::from_utf8_lossy(&for_own).contains(r#""by":{"subject":"alice""#));
     // A snapshot record that names a requesting client is invalid.
     let forged = br#"{"v":1,"by":{"subject":"x"},"snapshot":{},"at":1}"#;

@@ -228,7 +228,7 @@ fn a_replacement_ends_although_a_voter_dies_before_the_joint_change() {
 }
 
 #[test]
-fn a_fourth_voter_waits_but_not_for_an_older_planner_or_after_a_loss() {
+fn a_fourth_voter_waits_but_not_after_a_loss() {
     let mut cluster = ReportingCluster::of("abca", DISK);
     let wanted = [1, 2, 3, 4].map(|node| ReplicaId::new(NodeId(node), 1));
     let before: BTreeSet<_> = wanted[..3].iter().copied().collect();
@@ -238,9 +238,6 @@ fn a_fourth_voter_waits_but_not_for_an_older_planner_or_after_a_loss() {
         change.must_wait(&cluster.catalogue, &cluster.options.overrides)
     };
     assert!(waits(&cluster, GroupId::LOG) && waits(&cluster, GroupId::CONTROLLER));
-    cluster.catalogue.protocol = 16;
-    assert!(!waits(&cluster, GroupId::LOG));
-    cluster.catalogue.protocol = PROTOCOL;
     cluster.apply(&Command::Remove { node: NodeId(2) });
     assert!(!waits(&cluster, GroupId::LOG));
 }

@@ -2,7 +2,9 @@
 
 use crate::cluster::balance::{BalanceParameters, ClusterBalancingMode};
 use crate::cluster::planner::PlannerInputs;
-use crate::cluster::view::{NodeSelfReportedHealth, NodeView, Reachability};
+use crate::cluster::view::{
+    NodeSelfReportedHealth, NodeStatusReport, NodeView, Reachability, ReplicaStatus,
+};
 use crate::cluster::{Catalogue, Command};
 use duramen_model::NodeId;
 use std::collections::BTreeSet;
@@ -20,7 +22,7 @@ pub struct NodeLiveness {
 }
 
 impl PlannerInputs {
-    /// Describes a cluster whose nodes report nothing but whether their disks are full.
+    /// Describes a cluster with empty partitions and huge disks, some of which are full all the same.
     pub(super) fn from_liveness(
         catalogue: &Catalogue,
         liveness: &NodeLiveness,
@@ -31,7 +33,15 @@ impl PlannerInputs {
             let reachability = if is_alive { Reachability::Reachable } else { Reachability::Down };
             let is_disk_full = unwritable.contains(id);
             let condition = Arc::new(NodeSelfReportedHealth { is_disk_full, ..Default::default() });
-            (*id, NodeView { condition, sends_status: false, ..NodeView::of(entry, reachability) })
+            let replicas = catalogue.hosted_by(*id).map(|it| (it.group, ReplicaStatus::default()));
+            let status = Some(Arc::new(NodeStatusReport {
+                capacity_bytes: Some(u64::MAX),
+                connected_peers: liveness.alive.clone(),
+                serves_clients: true,
+                replicas: Arc::new(replicas.collect()),
+                ..NodeStatusReport::default()
+            }));
+            (*id, NodeView { condition, status, ..NodeView::of(entry, reachability) })
         });
         Self {
             snapshot: members.collect(),

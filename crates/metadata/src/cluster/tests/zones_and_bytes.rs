@@ -52,19 +52,18 @@ fn a_dead_node_with_the_only_intact_copy_is_not_given_up() {
 }
 
 #[test]
-fn a_drop_is_revised_when_another_node_turns_out_to_be_dead_but_not_before_protocol_17() {
-    for (protocol, expected) in [(17, vec![1, 3]), (16, vec![1, 2, 3])] {
-        let mut cluster = ReportingCluster::of("---", DISK);
-        cluster.catalogue.protocol = protocol;
-        cluster.set_factor("log", 2);
-        let steps = cluster.step(ClusterBalancingMode::Nothing, 1);
-        assert!(matches!(steps[0], Command::DropReplica { replica, .. } if replica.node().0 == 3));
-        let again = Command::AddReplica { group: GroupId::LOG.raw(), node: NodeId(3) };
-        assert_eq!(cluster.catalogue.clone().apply(&again).is_ok(), protocol == 17);
-        cluster.failures.insert(NodeId(2), Failure::Down);
-        cluster.settle();
-        assert_eq!(hosts(&cluster, "log"), [BTreeSet::from_iter(expected)]);
-    }
+fn a_drop_is_revised_when_another_node_turns_out_to_be_dead() {
+    let mut cluster = ReportingCluster::of("---", DISK);
+    cluster.set_factor("log", 2);
+    let steps = cluster.step(ClusterBalancingMode::Nothing, 1);
+    assert!(matches!(steps[0], Command::DropReplica { replica, .. } if replica.node().0 == 3));
+    let again = Command::AddReplica { group: GroupId::LOG.raw(), node: NodeId(3) };
+    let mut replayed = cluster.catalogue.clone();
+    replayed.protocol = 16;
+    assert!(replayed.apply(&again).is_err(), "a stored rejection stays one");
+    cluster.failures.insert(NodeId(2), Failure::Down);
+    cluster.settle();
+    assert_eq!(hosts(&cluster, "log"), [BTreeSet::from([1, 3])]);
 }
 
 #[test]

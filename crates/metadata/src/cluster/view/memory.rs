@@ -31,7 +31,7 @@ impl ClusterSnapshot {
         group: GroupId,
         node: NodeId,
     ) -> Room {
-        let Some(service) = topic.internal().filter(|_| self.node(node).sends_status) else {
+        let Some(service) = topic.internal() else {
             return Room::Ample;
         };
         let placement =
@@ -46,10 +46,7 @@ impl ClusterSnapshot {
             // The voters are still loading the state. It can be as large as the smallest of their pools.
             None => match voters().filter_map(pool_bytes).min() {
                 Some(bytes) => bytes as f64,
-                None if voters().all(|voter| self.node(voter).sends_status) => {
-                    return Room::Lacking;
-                }
-                None => return Room::Ample,
+                None => return Room::Lacking,
             },
         };
         let fill = needed_bytes / pool_bytes(node).unwrap_or(UNREPORTED_POOL_BYTES) as f64;

@@ -22,7 +22,7 @@ use super::catalogue::{Catalogue, Node, NodeState, Placement, ReplicaState, SLOW
 use super::damage::{self, DAMAGED_LABEL};
 use super::overrides::PlacementOverrides;
 use super::placement::majority;
-use duramen_model::{Feature, GroupId, NodeId, ReplicaId};
+use duramen_model::{GroupId, NodeId, ReplicaId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -48,8 +48,6 @@ pub struct NodeView {
     pub condition: Arc<NodeSelfReportedHealth>,
     /// The node's last report on its disk, links and replicas, if it has sent one since this process started.
     pub status: Option<Arc<NodeStatusReport>>,
-    /// Whether the node's release sends status reports. An older node counts as healthy without one.
-    pub sends_status: bool,
     /// The node's label that lists damaged replicas. Unlike a report, it is known while the node is down.
     pub damage_label: Option<String>,
     pub has_slow_disk_label: bool,
@@ -60,7 +58,6 @@ impl NodeView {
     pub fn of(entry: &Node, reachability: Reachability) -> Self {
         Self {
             reachability,
-            sends_status: Feature::StatusReports.is_in(entry.protocol_max),
             damage_label: entry.labels.get(DAMAGED_LABEL).cloned(),
             has_slow_disk_label: entry.labels.contains_key(SLOW_DISK_LABEL),
             ..Self::default()
@@ -81,7 +78,7 @@ impl NodeView {
 
     /// Returns whether the node's condition is known. A node whose condition is unknown does not count as healthy.
     pub fn has_reported(&self) -> bool {
-        self.status.is_some() || !self.sends_status
+        self.status.is_some()
     }
 
     /// Returns whether a new replica on this node could store records. A node that cannot follow the catalogue would

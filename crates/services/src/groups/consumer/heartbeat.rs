@@ -102,8 +102,9 @@ impl ConsumerGroupState {
         changed = changed.max(self.update(&id, heartbeat, subscription, step));
         self.assign_if_due(step);
         let mut member = self.members.remove(&id).ok_or(GroupError::UnknownMember)?;
-        if member.owner.is_none() {
-            member.owner = client.map(|client| client.name().to_owned());
+        if let (None, Some(client)) = (&member.owner, client) {
+            member.owner = Some(client.name().to_owned());
+            changed = changed.max(HeartbeatEffectOnMember::Record);
         }
         // Leave the assignment unchanged if the heartbeat carries the member's previous epoch. Such a heartbeat was
         // delayed, or its sender missed the last response, so that response must be repeated.
@@ -111,14 +112,7 @@ impl ConsumerGroupState {
             changed = changed.max(self.reconcile(&mut member, heartbeat.owned.as_ref(), step));
         }
         if changed >= HeartbeatEffectOnMember::Assignment {
-            member.stores_epochs = step.topics.version().stores_epochs;
             member.advance(self.generation, changed == HeartbeatEffectOnMember::Released);
-        }
-        let stores_owner =
-            member.owner.is_some() && member.stores_epochs && step.topics.version().stores_owners;
-        if stores_owner != member.stores_owner {
-            member.stores_owner = stores_owner;
-            changed = changed.max(HeartbeatEffectOnMember::Record);
         }
         let response = self.heartbeat_response(id.clone(), &member, heartbeat, step);
         self.members.insert(id, member);

@@ -38,15 +38,10 @@ pub(super) struct ConsumerMemberState {
     pub revoking: TopicIdPartitionSet,
     /// For each assigned or revoking partition, the epoch since which the member has held it without interruption.
     pub assigned_in: BTreeMap<(TopicId, u32), i32>,
-    /// Whether the member's stored record includes `assigned_in`. Without it, a new coordinator assumes that every
-    /// partition was assigned in the epoch `commits_from`.
-    pub stores_epochs: bool,
     pub target: TopicIdPartitionSet,
     /// The authenticated name of the member's client. It is `None` if access control is off, or if the member has not
     /// sent a heartbeat since it was read from a record without an owner.
     pub owner: Option<String>,
-    /// Whether the member's stored record includes `owner`. Such a record also includes `assigned_in`.
-    pub stores_owner: bool,
     /// The monotonic time of the last heartbeat.
     pub last_heartbeat_at: Duration,
     /// The monotonic deadline by which the member must release the partitions in `revoking`, or else be removed.

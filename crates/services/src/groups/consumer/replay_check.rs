@@ -13,7 +13,7 @@ impl ConsumerGroupState {
             assert_restored!(member, restored, [assignor, subscription, assigned, revoking]);
             for (partition, epoch) in &restored.assigned_in {
                 assert!(
-                    !member.stores_epochs || member.assigned_in.get(partition) == Some(epoch),
+                    member.assigned_in.get(partition) == Some(epoch),
                     "a failover would change the epoch of {partition:?} to {epoch} in {member:?}"
                 );
             }

@@ -19,14 +19,6 @@ const MEMBER_VERSION_WITH_EPOCHS: u8 = 2;
 /// The format version of a member record that stores both those epochs and the member's owner.
 const MEMBER_VERSION_WITH_OWNER: u8 = 3;
 
-fn member_version(stores_epochs: bool, stores_owner: bool) -> u8 {
-    match (stores_epochs, stores_owner) {
-        (_, true) => MEMBER_VERSION_WITH_OWNER,
-        (true, false) => MEMBER_VERSION_WITH_EPOCHS,
-        (false, false) => MEMBER_VERSION,
-    }
-}
-
 pub(super) fn encode_group(consumers: &ConsumerGroupState, at: Timestamp) -> Bytes {
     let mut value = vec![GROUP_VERSION];
     value.put_i32(consumers.generation);
@@ -51,7 +43,9 @@ pub(super) fn read_group(
 
 pub(super) fn encode_member(member: &ConsumerMemberState) -> Bytes {
     let Subscription { names, pattern, topics, .. } = &member.subscription;
-    let mut value = vec![member_version(member.stores_epochs, member.stores_owner)];
+    let has_owner = member.owner.is_some();
+    let mut value =
+        vec![if has_owner { MEMBER_VERSION_WITH_OWNER } else { MEMBER_VERSION_WITH_EPOCHS }];
     for epoch in [member.epoch, member.previous_epoch, member.commits_from] {
         value.put_i32(epoch);
     }
@@ -75,25 +69,22 @@ pub(super) fn encode_member(member: &ConsumerMemberState) -> Bytes {
             value.put_u32(*partition);
         }
     }
-    if member.stores_epochs {
-        for at in member.assigned.union(&member.revoking) {
-            value.put_i32(member.assigned_in.get(at).copied().unwrap_or(member.commits_from));
-        }
+    for at in member.assigned.union(&member.revoking) {
+        value.put_i32(member.assigned_in.get(at).copied().unwrap_or(member.commits_from));
     }
-    if member.stores_owner {
-        put(&mut value, member.owner.as_deref().unwrap_or_default().as_bytes());
+    if let Some(owner) = &member.owner {
+        put(&mut value, owner.as_bytes());
     }
     value.into()
 }
 
 pub(super) fn read_member(value: Bytes) -> Result<ConsumerMemberState, UnreadableGroupRecord> {
-    let stores_owner = value.first() == Some(&MEMBER_VERSION_WITH_OWNER);
-    let stores_epochs = stores_owner || value.first() == Some(&MEMBER_VERSION_WITH_EPOCHS);
-    let version = member_version(stores_epochs, stores_owner);
+    let known = MEMBER_VERSION..=MEMBER_VERSION_WITH_OWNER;
+    let version =
+        value.first().copied().filter(|it| known.contains(it)).ok_or(UnreadableGroupRecord)?;
+    let stores_epochs = version >= MEMBER_VERSION_WITH_EPOCHS;
     let mut reader = RecordValueReader::new(value, version)?;
     let mut member = ConsumerMemberState {
-        stores_epochs,
-        stores_owner,
         epoch: reader.0.try_get_i32()?,
         previous_epoch: reader.0.try_get_i32()?,
         commits_from: reader.0.try_get_i32()?,
@@ -125,7 +116,7 @@ pub(super) fn read_member(value: Bytes) -> Result<ConsumerMemberState, Unreadabl
         let epoch = if stores_epochs { reader.0.try_get_i32()? } else { member.commits_from };
         member.assigned_in.insert(*at, epoch);
     }
-    if stores_owner {
+    if version == MEMBER_VERSION_WITH_OWNER {
         member.owner = Some(reader.text()?);
     }
     reader.end(member)

@@ -70,29 +70,26 @@ fn a_commit_is_judged_by_the_epoch_in_which_each_partition_was_assigned() {
             let commit = CommitGroupOffsetsRequest { by: by.clone(), offsets: offsets.collect() };
             world.ask(GroupRequest::Commit(commit)).is_ok()
         };
-    for stores_epochs in [true, false] {
-        let mut world = GroupHarness::new(1);
-        let mut a = SimulatedConsumer::new("a");
-        let mut b = SimulatedConsumer::new("b");
-        world.catalogue.lock().stores_epochs = stores_epochs;
-        world.settle([&mut a]);
-        let first = a.membership();
-        world.settle([&mut a, &mut b]);
-        let [kept, lost] = [&a, &b].map(|member| member.owned.first().unwrap().1);
-        assert!(commit_all(&mut world, &first, &[kept]));
-        assert!(!commit_all(&mut world, &first, &[kept, lost]));
-        b.stop(LEAVES, &mut world).unwrap();
-        assert_eq!(world.settle([&mut a]), [4]);
-        assert!(!commit_all(&mut world, &first, &[lost]), "another member had it meanwhile");
-        let mut members = world.log.iter().filter(|it| it.key[0] == 4).flat_map(|it| &it.value);
-        assert!(members.all(|record| record[0] == 1 + u8::from(stores_epochs)));
-        world.change_coordinator();
-        assert_eq!(commit_all(&mut world, &first, &[kept]), stores_epochs);
-        assert!(!commit_all(&mut world, &first, &[lost]));
-        let second = a.membership();
-        a.stop(JOINS, &mut world).unwrap();
-        assert!(!commit_all(&mut world, &second, &[kept]), "it has joined again");
-    }
+    let mut world = GroupHarness::new(1);
+    let mut a = SimulatedConsumer::new("a");
+    let mut b = SimulatedConsumer::new("b");
+    world.settle([&mut a]);
+    let first = a.membership();
+    world.settle([&mut a, &mut b]);
+    let [kept, lost] = [&a, &b].map(|member| member.owned.first().unwrap().1);
+    assert!(commit_all(&mut world, &first, &[kept]));
+    assert!(!commit_all(&mut world, &first, &[kept, lost]));
+    b.stop(LEAVES, &mut world).unwrap();
+    assert_eq!(world.settle([&mut a]), [4]);
+    assert!(!commit_all(&mut world, &first, &[lost]), "another member had it meanwhile");
+    let mut members = world.log.iter().filter(|it| it.key[0] == 4).flat_map(|it| &it.value);
+    assert!(members.all(|record| record[0] == 2));
+    world.change_coordinator();
+    assert!(commit_all(&mut world, &first, &[kept]));
+    assert!(!commit_all(&mut world, &first, &[lost]));
+    let second = a.membership();
+    a.stop(JOINS, &mut world).unwrap();
+    assert!(!commit_all(&mut world, &second, &[kept]), "it has joined again");
 }
 
 #[test]

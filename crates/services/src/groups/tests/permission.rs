@@ -120,35 +120,28 @@ fn a_group_without_topics_needs_the_permission_for_any() {
 }
 
 #[test]
-fn a_new_coordinator_knows_what_a_classic_member_reads_once_the_upgrade_is_finished() {
-    for is_upgraded in [true, false] {
-        let mut world = GroupHarness::new(1);
-        world.catalogue.lock().stores_owners = is_upgraded;
-        let place = joined(ask(&mut world, &["t", "u"], join(reader(&["t", "u", "v"]))).unwrap());
-        world.ask(sync(&place, &[])).unwrap();
-        world.change_coordinator();
-        assert!(!is_denied(&mut world, &["t"], heartbeat(&place)), "the owner has lost a topic");
-        assert!(!is_denied(&mut world, &["u", "t"], heartbeat(&place)), "nobody reads v");
-        assert_eq!(is_denied(&mut world, &["u"], join(reader(&["u"]))), is_upgraded);
-    }
+fn a_new_coordinator_knows_what_a_classic_member_reads() {
+    let mut world = GroupHarness::new(1);
+    let place = joined(ask(&mut world, &["t", "u"], join(reader(&["t", "u", "v"]))).unwrap());
+    world.ask(sync(&place, &[])).unwrap();
+    world.change_coordinator();
+    assert!(!is_denied(&mut world, &["t"], heartbeat(&place)), "the owner has lost a topic");
+    assert!(!is_denied(&mut world, &["u", "t"], heartbeat(&place)), "nobody reads v");
+    assert!(is_denied(&mut world, &["u"], join(reader(&["u"]))));
 }
 
 #[test]
-fn a_new_coordinator_knows_the_owner_of_a_consumer_once_the_upgrade_is_finished() {
+fn a_new_coordinator_knows_the_owner_of_a_consumer() {
     let consumer = |id: &str, topics: &'static [&'static str]| SimulatedConsumer {
         by: Some(Arc::new(ConsumePermissions(topics)) as _),
         ..SimulatedConsumer::with(id, |heartbeat| heartbeat.names = names(topics))
     };
-    for is_upgraded in [true, false] {
-        let mut world = GroupHarness::new(1);
-        world.catalogue.lock().stores_owners = is_upgraded;
-        let mut member = consumer("a", &["t", "u"]);
-        world.settle([&mut member]);
-        world.change_coordinator();
-        let outcome = consumer("b", &["u"]).beat(&mut world);
-        let was_denied =
-            matches!(outcome, Err(ConsumerGroupError::Group(GroupError::Denied { .. })));
-        assert_eq!(was_denied, is_upgraded, "{outcome:?}");
-        member.beat(&mut world).unwrap();
-    }
+    let mut world = GroupHarness::new(1);
+    let mut member = consumer("a", &["t", "u"]);
+    world.settle([&mut member]);
+    world.change_coordinator();
+    let outcome = consumer("b", &["u"]).beat(&mut world);
+    let was_denied = matches!(outcome, Err(ConsumerGroupError::Group(GroupError::Denied { .. })));
+    assert!(was_denied, "{outcome:?}");
+    member.beat(&mut world).unwrap();
 }

@@ -6,6 +6,17 @@ use crate::groups::GroupCoordinatorRequest;
 use crate::state_machine::KeyValueUpdate;
 use duramen_api::groups::*;
 
+fn with_positions_of_version_1(partitions: u32) -> GroupHarness {
+    let mut world = GroupHarness::new(1);
+    // The stored value encodes offset 7, leader epoch 3, a commit time of 1,000,000 ms, and empty metadata.
+    let value = b"\x01\0\0\0\0\0\0\0\x07\0\0\0\x03\0\0\0\0\0\x0f\x42\x40\0\0\0\0";
+    for partition in 0..partitions {
+        let key = [&b"\x02\x01g"[..], &partition.to_be_bytes(), b"t"].concat().into();
+        world.log.push(KeyValueUpdate { key, value: Some(value[..].into()) });
+    }
+    world
+}
+
 fn recreate(world: &GroupHarness, topic: &str) {
     let mut catalogue = world.catalogue.lock();
     catalogue.delete(topic);
@@ -65,15 +76,8 @@ fn positions_of_a_deleted_topic_are_removed_from_all_groups_in_steps() {
 }
 
 #[test]
-fn positions_of_version_1_are_read_and_get_their_number_only_after_the_upgrade() {
-    let mut world = GroupHarness::new(1);
-    world.catalogue.lock().stores_numbers = false;
-    // The stored value encodes offset 7, leader epoch 3, a commit time of 1,000,000 ms, and empty metadata.
-    let value = b"\x01\0\0\0\0\0\0\0\x07\0\0\0\x03\0\0\0\0\0\x0f\x42\x40\0\0\0\0";
-    for partition in 0..2_500_u32 {
-        let key = [&b"\x02\x01g"[..], &partition.to_be_bytes(), b"t"].concat().into();
-        world.log.push(KeyValueUpdate { key, value: Some(value[..].into()) });
-    }
+fn positions_of_version_1_are_read_and_get_their_number() {
+    let mut world = with_positions_of_version_1(2_500);
     let whole = world.catalogue.lock().clone();
     world.catalogue.lock().delete("t");
     world.load();
@@ -81,19 +85,11 @@ fn positions_of_version_1_are_read_and_get_their_number_only_after_the_upgrade()
     assert_eq!(world.positions().len(), 2_500, "the catalogue may be behind");
     *world.catalogue.lock() = whole;
     world.load();
-    world.send(GroupCoordinatorRequest::CleanUp);
-    world.ask(commit(None, "u", 1)).unwrap();
-    world.pass(seconds(1));
     let versions = |log: &[KeyValueUpdate], version| {
         log.iter()
             .filter(|change| change.value.as_ref().is_some_and(|all| all[0] == version))
             .count()
     };
-    assert_eq!((versions(&world.log, 1), world.log.len()), (2_501, 2_501));
-    recreate(&world, "u");
-    assert_eq!(world.positions().len(), 2_500, "the coordinator remembers the numbers");
-
-    world.catalogue.lock().stores_numbers = true;
     world.send(GroupCoordinatorRequest::CleanUp);
     world.pass(seconds(0));
     assert_eq!((versions(&world.log, 2), world.largest_step), (2_500, 1_000));
@@ -106,9 +102,7 @@ fn positions_of_version_1_are_read_and_get_their_number_only_after_the_upgrade()
 
 #[test]
 fn a_position_without_a_number_is_removed_once_the_catalogue_is_confirmed() {
-    let mut world = GroupHarness::new(1);
-    world.catalogue.lock().stores_numbers = false;
-    world.ask(commit(None, "t", 1)).unwrap();
+    let mut world = with_positions_of_version_1(1);
     world.catalogue.lock().delete("t");
     world.load();
     assert_eq!(world.positions().len(), 1);

@@ -36,9 +36,6 @@ pub struct FakeTopicLookup {
     newest: u32,
     /// The partition counts. Topics that are not listed here have four partitions.
     pub partitions: BTreeMap<TopicId, u32>,
-    pub stores_numbers: bool,
-    pub stores_epochs: bool,
-    pub stores_owners: bool,
 }
 
 impl FakeTopicLookup {
@@ -64,18 +61,9 @@ impl TopicLookup for Mutex<FakeTopicLookup> {
     }
 
     fn version(&self) -> TopicMetadataVersion {
-        let FakeTopicLookup {
-            numbers, newest, stores_numbers, stores_epochs, stores_owners, ..
-        } = &*self.lock();
+        let FakeTopicLookup { numbers, newest, .. } = &*self.lock();
         let deleted = *newest as usize - numbers.len();
-        let stores_numbers = *stores_numbers;
-        TopicMetadataVersion {
-            newest: TopicId(*newest),
-            deleted,
-            stores_topic_ids: stores_numbers,
-            stores_epochs: *stores_epochs,
-            stores_owners: *stores_owners,
-        }
+        TopicMetadataVersion { newest: TopicId(*newest), deleted }
     }
 
     fn list(&self, _: &ClusterTopicsSnapshot) -> Option<ClusterTopicsSnapshot> {
@@ -113,14 +101,7 @@ pub fn seconds(seconds: u64) -> Duration {
 impl GroupHarness {
     pub fn new(seed: u64) -> Self {
         let (numbers, partitions) = Default::default();
-        let mut catalogue = FakeTopicLookup {
-            numbers,
-            partitions,
-            newest: 0,
-            stores_numbers: true,
-            stores_epochs: true,
-            stores_owners: true,
-        };
+        let mut catalogue = FakeTopicLookup { numbers, partitions, newest: 0 };
         catalogue.create("t");
         catalogue.create("u");
         let catalogue = Arc::new(Mutex::new(catalogue));

@@ -66,30 +66,18 @@ fn appended(
     results: &[OutgoingJobResult],
 ) -> Vec<OutgoingJobResult> {
     let appended = results.iter().map(|one| one.id.xid).collect();
-    advance(
-        world,
-        JobResultDeliveryReport {
-            appended,
-            is_upgraded: true,
-            ..JobResultDeliveryReport::default()
-        },
-    )
+    advance(world, JobResultDeliveryReport { appended, ..JobResultDeliveryReport::default() })
 }
 
 fn refused(
     world: &mut QueueShardHarness,
     result: &OutgoingJobResult,
     cause: JobResultRejectionCause,
-    is_upgraded: bool,
 ) -> Vec<OutgoingJobResult> {
     let refused = Some(RejectedJobResult { id: result.id.xid, epoch: result.epoch, cause });
     advance(
         world,
-        JobResultDeliveryReport {
-            rejected: refused,
-            is_upgraded,
-            ..JobResultDeliveryReport::default()
-        },
+        JobResultDeliveryReport { rejected: refused, ..JobResultDeliveryReport::default() },
     )
 }
 
@@ -117,7 +105,7 @@ fn a_new_epoch_behind_a_large_backlog_is_one_small_record() {
     let first = appended(&mut world, &[]);
     let next = appended(&mut world, &first[..2]);
     let end = *world.log.keys().last().unwrap();
-    refused(&mut world, &next[0], JobResultRejectionCause::OutOfSequence, true);
+    refused(&mut world, &next[0], JobResultRejectionCause::OutOfSequence);
     let written =
         world.log.range(end.next()..).map(|(_, change)| change.value.as_ref().unwrap().len());
     assert!(written.sum::<usize>() < 100);
@@ -133,17 +121,17 @@ fn a_new_epoch_behind_a_large_backlog_is_one_small_record() {
 fn results_behind_a_rejected_one_keep_their_numbers_until_the_partition_refuses_these() {
     let (mut world, ids) = with_results(3, 1);
     let first = appended(&mut world, &[]);
-    let next = refused(&mut world, &first[0], JobResultRejectionCause::Rejected, true);
+    let next = refused(&mut world, &first[0], JobResultRejectionCause::Rejected);
     assert_eq!((next[0].id, numbers(&next)), (ids[1], vec![(0, 1), (0, 2)]));
     assert_eq!(
-        refused(&mut world, &first[0], JobResultRejectionCause::OutOfSequence, true),
+        refused(&mut world, &first[0], JobResultRejectionCause::OutOfSequence),
         next,
         "old news"
     );
-    let renumbered = refused(&mut world, &next[0], JobResultRejectionCause::OutOfSequence, true);
+    let renumbered = refused(&mut world, &next[0], JobResultRejectionCause::OutOfSequence);
     assert_eq!(numbers(&renumbered), [(1, 0), (1, 1)]);
     assert_eq!(
-        refused(&mut world, &next[0], JobResultRejectionCause::OutOfSequence, true),
+        refused(&mut world, &next[0], JobResultRejectionCause::OutOfSequence),
         renumbered,
         "old news"
     );
@@ -155,35 +143,12 @@ fn another_producer_takes_over_from_one_that_is_fenced_or_has_used_all_epochs() 
     let mut next = appended(&mut world, &[]);
     for _ in 0..=i16::MAX {
         assert_eq!(next[0].producer().0, 0);
-        next = refused(&mut world, &next[0], JobResultRejectionCause::OutOfSequence, true);
+        next = refused(&mut world, &next[0], JobResultRejectionCause::OutOfSequence);
     }
     assert_eq!(next[0].producer(), (1, 0));
     assert_eq!(
-        refused(&mut world, &next[0], JobResultRejectionCause::Fenced, true)[0].producer(),
+        refused(&mut world, &next[0], JobResultRejectionCause::Fenced)[0].producer(),
         (2, 0)
-    );
-}
-
-#[test]
-fn before_the_upgrade_is_finished_a_small_backlog_is_stored_again_and_a_large_one_waits() {
-    let (mut world, ids) = with_results(3, 1);
-    let first = appended(&mut world, &[]);
-    let end = *world.log.keys().last().unwrap();
-    refused(&mut world, &first[0], JobResultRejectionCause::Rejected, false);
-    assert_eq!(
-        world.log.range(end.next()..).count(),
-        4,
-        "two results, the numbers and a dead letter"
-    );
-    world.change_leader();
-    let next = appended(&mut world, &[]);
-    assert_eq!((next[0].id, numbers(&next)), (ids[1], vec![(1, 0), (1, 1)]));
-
-    let (mut world, _) = with_results(6, 3 << 20);
-    let first = appended(&mut world, &[]);
-    assert_eq!(
-        numbers(&refused(&mut world, &first[0], JobResultRejectionCause::OutOfSequence, false)),
-        numbers(&first)
     );
 }
 
@@ -208,23 +173,19 @@ fn a_full_backlog_refuses_results_and_nothing_else() {
 
 #[test]
 fn results_for_a_deleted_topic_are_removed_in_batches_and_never_renumbered() {
-    for is_upgraded in [false, true] {
-        let (mut world, ids) = with_results(1_002, 1);
-        let other = world.add(message("q", "a"));
-        world.ask(QueueShardRequest::Settle(vec![result(other, (4, 0), &payload(1))]));
-        let first = appended(&mut world, &[]);
-        let next = refused(&mut world, &first[0], JobResultRejectionCause::Deleted, is_upgraded);
-        assert_eq!((next[0].id, numbers(&next)), (ids[1_000], vec![(0, 1_000), (0, 1_001)]));
-        world.change_leader();
-        assert_eq!(appended(&mut world, &[]), next);
-        assert!(
-            refused(&mut world, &next[0], JobResultRejectionCause::Deleted, is_upgraded).is_empty()
-        );
-        assert_eq!(
-            world.ask(QueueShardRequest::Targets),
-            QueueShardResponse::Targets(NUMBER, vec![(4, 0)])
-        );
-    }
+    let (mut world, ids) = with_results(1_002, 1);
+    let other = world.add(message("q", "a"));
+    world.ask(QueueShardRequest::Settle(vec![result(other, (4, 0), &payload(1))]));
+    let first = appended(&mut world, &[]);
+    let next = refused(&mut world, &first[0], JobResultRejectionCause::Deleted);
+    assert_eq!((next[0].id, numbers(&next)), (ids[1_000], vec![(0, 1_000), (0, 1_001)]));
+    world.change_leader();
+    assert_eq!(appended(&mut world, &[]), next);
+    assert!(refused(&mut world, &next[0], JobResultRejectionCause::Deleted).is_empty());
+    assert_eq!(
+        world.ask(QueueShardRequest::Targets),
+        QueueShardResponse::Targets(NUMBER, vec![(4, 0)])
+    );
 }
 
 #[test]
@@ -235,7 +196,7 @@ fn a_result_that_cannot_be_appended_becomes_a_dead_letter_once() {
         let (mut world, ids) = with_results(3, 2);
         let first = appended(&mut world, &[]);
         for _ in 0..2 {
-            refused(&mut world, &first[0], cause, true);
+            refused(&mut world, &first[0], cause);
             world.change_leader();
         }
         assert!(!world.settle(ids[0], LeasedMessageAction::Done), "the job stays finished");
