@@ -16,7 +16,7 @@ use super::nodes::{ClusterRetentionHold, hold_request};
 use bytes::Bytes;
 use duramen_api::schemas::SERVICE as SCHEMAS;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_metadata::cluster::{Catalogue, CatalogueRecord, Topic, Users};
+use duramen_metadata::cluster::{Catalogue, CatalogueRecord, Topic};
 use duramen_metadata::coverage_point;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{GroupId, Offset, TopicId};
@@ -156,7 +156,7 @@ async fn check_obstacles(
 }
 
 async fn try_once(cluster: &mut ClusterRetentionHold) -> Result<ConsistentCut, ConsistentCutError> {
-    let (before, _) = fetch_catalogue(cluster).await?;
+    let before = fetch_catalogue(cluster).await?;
     let transactions = before.topics.values().find(|it| it.internal() == Some(TRANSACTIONS));
     if cluster.delays_acks || transactions.is_some() {
         check_obstacles(cluster, &before).await?;
@@ -223,7 +223,7 @@ async fn while_paused(
     })
     .await?;
     // Read the catalogue again, so that it contains every topic that committed offsets and job results refer to.
-    let (mut catalogue, users) = fetch_catalogue(cluster).await?;
+    let mut catalogue = fetch_catalogue(cluster).await?;
     if !internal_topic_shapes(before).eq(internal_topic_shapes(&catalogue)) {
         return Err(ConsistentCutError::Retry(
             "an internal topic was created, resized or deleted".into(),
@@ -251,13 +251,13 @@ async fn while_paused(
                 node,
                 cut_id: 0,
                 recorded_cuts: Arc::default(),
-                reopened_at: users
-                    .recoveries()
+                reopened_at: catalogue
+                    .recoveries
                     .reopened_at(GroupId::partition_of(topic.id, number)),
             });
         }
     }
-    let catalogue = CatalogueRecord::Snapshot { catalogue, users, at: Offset(0) }.encode();
+    let catalogue = CatalogueRecord::Snapshot { catalogue, at: Offset(0) }.encode();
     Ok(ConsistentCut {
         taken_ms,
         catalogue,
@@ -276,7 +276,7 @@ async fn add_schemas(
     if known.topics.values().any(of_schemas) {
         return add_ends(cluster, known, of_schemas, ends).await;
     }
-    if fetch_catalogue(cluster).await?.0.topics.values().any(of_schemas) {
+    if fetch_catalogue(cluster).await?.topics.values().any(of_schemas) {
         Err(ConsistentCutError::Retry("the first schema was registered".into()))
     } else {
         Ok(())
@@ -286,12 +286,12 @@ async fn add_schemas(
 /// Resets the partitions' start offsets to those in the earlier catalogue `before`. If records were deleted in the
 /// meantime, the newer start offsets could lie beyond the consumer groups' committed offsets in the backup.
 fn keep_starts(before: &Catalogue, catalogue: &mut Catalogue) {
-    for (name, topic) in &mut catalogue.topics {
-        let Some(was) = before.topics.get(name).filter(|was| was.id == topic.id) else { continue };
+    catalogue.topics.update_all(|name, topic| {
+        let Some(was) = before.topics.get(name).filter(|was| was.id == topic.id) else { return };
         for (placement, was) in topic.partitions.iter_mut().zip(&was.partitions) {
             placement.start = was.start;
         }
-    }
+    });
 }
 
 /// Returns the id, partition count and resize state of each internal topic.
@@ -341,7 +341,7 @@ async fn run_on_all_nodes(
 
 async fn fetch_catalogue(
     cluster: &mut ClusterRetentionHold,
-) -> Result<(Catalogue, Users), ConsistentCutError> {
+) -> Result<Catalogue, ConsistentCutError> {
     let response = cluster.nodes[0].step(hold_request(pb::HoldStep::Catalogue)).await?;
     if !response.again.is_empty() {
         // This node may be partitioned from the others. The next attempt starts with another node.

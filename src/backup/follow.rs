@@ -83,7 +83,7 @@ impl LatestBackupDownloader {
         progress: &ProgressReporter,
     ) -> Result<bool, BackupError> {
         let Some(next) = self.newest(remote, progress).await? else { return Ok(false) };
-        if next.snapshot().map_err(failed)?.0.protocol > PROTOCOL {
+        if next.snapshot().map_err(failed)?.protocol > PROTOCOL {
             return Err(BackupError::Newer { object: remote.name(&manifest_key(&next.name)) });
         }
         let present = self.keep_only(Some(&next)).await?;

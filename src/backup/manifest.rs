@@ -3,7 +3,7 @@
 use super::kafka::TopicSelection;
 use super::layout::{DATA, is_file_name, is_name};
 use bytes::Bytes;
-use duramen_metadata::cluster::{Catalogue, CatalogueRecord, Users};
+use duramen_metadata::cluster::{Catalogue, CatalogueRecord};
 use duramen_model::{Offset, Timestamp, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -173,7 +173,7 @@ impl Manifest {
     /// Returns a copy of this manifest with only the named topic's partitions, which is used to compute statistics for
     /// that topic. Returns `None` if the backup lacks the topic.
     pub fn of_topic(&self, name: &TopicName) -> Option<Self> {
-        let id = self.snapshot().ok()?.0.topics.get(name)?.id;
+        let id = self.snapshot().ok()?.topics.get(name)?.id;
         let mut own = self.clone();
         own.partitions.retain(|partition| partition.topic == id);
         let added = own.files().filter(|(_, file)| file.backup == own.name);
@@ -181,11 +181,11 @@ impl Manifest {
         Some(own)
     }
 
-    /// Decodes the catalogue and the users.
+    /// Decodes the catalogue.
     ///
     /// # Errors
     /// The snapshot cannot be decoded. This never happens for a manifest returned by `decode`.
-    pub fn snapshot(&self) -> Result<(Catalogue, Users), String> {
+    pub fn snapshot(&self) -> Result<Catalogue, String> {
         snapshot_in(&self.catalogue)
     }
 
@@ -217,7 +217,7 @@ impl Manifest {
         let manifest: Self = serde_json::from_slice(json)
             .map_err(|error| damaged(format!("column {} cannot be read", error.column())))?;
         let manifest = Self { catalogue: Bytes::copy_from_slice(catalogue), ..manifest };
-        let (catalogue, _) = manifest.snapshot().map_err(damaged)?;
+        let catalogue = manifest.snapshot().map_err(damaged)?;
         let mut wanted: Vec<_> = catalogue.partitions().filter_map(|it| it.0.partition()).collect();
         wanted.sort_unstable();
         let has_all = manifest.partitions.iter().map(|it| (it.topic, it.partition)).eq(wanted);
@@ -237,9 +237,9 @@ impl fmt::Debug for Manifest {
     }
 }
 
-pub fn snapshot_in(record: &[u8]) -> Result<(Catalogue, Users), String> {
+pub fn snapshot_in(record: &[u8]) -> Result<Catalogue, String> {
     match CatalogueRecord::decode(record).map_err(|error| error.to_string())? {
-        CatalogueRecord::Snapshot { catalogue, users, .. } => Ok((catalogue, users)),
+        CatalogueRecord::Snapshot { catalogue, .. } => Ok(catalogue),
         _ => Err("the catalogue is not a snapshot".into()),
     }
 }

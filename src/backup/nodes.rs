@@ -152,7 +152,7 @@ impl ClusterRetentionHold {
         if !response.again.is_empty() {
             return Err(interrupted(response.again));
         }
-        let (catalogue, _) = snapshot_in(&response.catalogue).map_err(failed)?;
+        let catalogue = snapshot_in(&response.catalogue).map_err(failed)?;
         let others = catalogue.nodes.iter();
         let others =
             others.filter(|(id, it)| id.0 != response.node && it.state != NodeState::Removed);

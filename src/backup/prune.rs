@@ -36,7 +36,7 @@ pub async fn surplus_backups(
         if peer.is_some_and(|peer| series_of(peer) != series) {
             continue;
         }
-        let recoveries = manifest.snapshot().map_err(failed)?.1.recoveries().count;
+        let recoveries = manifest.snapshot().map_err(failed)?.recoveries.count;
         let of_successor = recoveries_by_series.insert(series.clone(), recoveries);
         let precedes_recovery = of_successor.is_some_and(|count| count > recoveries);
         let kept = kept_by_series.entry(series).or_default();

@@ -41,8 +41,7 @@ pub(crate) fn sample() -> Manifest {
         cut_id: 5,
         files: vec![file],
     };
-    let snapshot =
-        CatalogueRecord::Snapshot { catalogue, users: Default::default(), at: Offset(0) };
+    let snapshot = CatalogueRecord::Snapshot { catalogue, at: Offset(0) };
     Manifest {
         name: name.into(),
         cluster_id: "c".into(),

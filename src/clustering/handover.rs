@@ -2,7 +2,7 @@
 
 use crate::actors::groups::Groups;
 use crate::actors::raft::Transfer;
-use duramen_api::leadership::Leadership;
+use duramen_api::live::LiveCluster;
 use duramen_frontends::net::listener::ConnectionCounters;
 use duramen_model::GroupId;
 use slog::{Logger, info, warn};
@@ -20,7 +20,7 @@ const REDIRECT_PERIOD: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(crate) struct ShutdownLeadershipTransfer {
     pub groups: Arc<Groups>,
-    pub leadership: Arc<Leadership>,
+    pub live: Arc<LiveCluster>,
     pub kafka_connections: Option<Arc<ConnectionCounters>>,
     pub logger: Logger,
 }
@@ -31,7 +31,7 @@ impl ShutdownLeadershipTransfer {
         let has_others = |known: &duramen_api::leadership::KnownLeader| {
             known.led_here.as_ref().is_some_and(|members| members.voters.len() > 1)
         };
-        let led = self.leadership.led_here().into_iter();
+        let led = self.live.leaders.led_here().into_iter();
         led.filter(|(_, known)| has_others(known)).map(|(group, _)| group).collect()
     }
 
@@ -49,7 +49,7 @@ impl ShutdownLeadershipTransfer {
             // Wait for the new leaders to be elected before the node starts to drain. Responses to clients are delayed
             // until the new leaders are known, and a draining node would no longer learn of them.
             for group in led {
-                self.leadership.until_elected(group).await;
+                self.live.leaders.until_elected(group).await;
             }
         };
         if tokio::time::timeout(HAND_OVER_TIMEOUT, handed_over).await.is_err()
@@ -67,7 +67,7 @@ impl ShutdownLeadershipTransfer {
 
     /// Transfers to other nodes any leadership that this node regains while it is shutting down.
     pub async fn keep_transferring(&self) {
-        let mut changes = self.leadership.changes();
+        let mut changes = self.live.leaders.changes();
         // `changed` never fails, because `self` keeps the leader table alive.
         while changes.changed().await.is_ok() {
             self.until_nothing_is_led().await;
@@ -75,7 +75,7 @@ impl ShutdownLeadershipTransfer {
     }
 
     async fn until_nothing_is_led(&self) {
-        let mut changes = self.leadership.changes();
+        let mut changes = self.live.leaders.changes();
         loop {
             let led = self.transferable_groups();
             if led.is_empty() {
@@ -112,25 +112,25 @@ mod tests {
     }
 
     async fn waits_for_what_others_can_lead() {
-        let leadership = Arc::<Leadership>::default();
+        let live = Arc::<LiveCluster>::default();
         let logger = Logger::root(slog::Discard, o!());
         let hand_over = ShutdownLeadershipTransfer {
             groups: Arc::default(),
-            leadership: Arc::clone(&leadership),
+            live: Arc::clone(&live),
             kafka_connections: None,
             logger,
         };
         let lone = Arc::new(Membership::lone(replica(1)));
-        leadership.leads_here(GroupId::CONTROLLER, Term(1), replica(1), lone);
+        live.leaders.leads_here(GroupId::CONTROLLER, Term(1), replica(1), lone);
         hand_over.until_nothing_is_led().await;
         let pair = Membership {
             voters: BTreeSet::from([replica(1), replica(2)]),
             ..Membership::lone(replica(1))
         };
-        leadership.leads_here(GroupId::LOG, Term(1), replica(1), Arc::new(pair));
+        live.leaders.leads_here(GroupId::LOG, Term(1), replica(1), Arc::new(pair));
         let mut waiting = std::pin::pin!(hand_over.until_nothing_is_led());
         assert!(futures_util::poll!(&mut waiting).is_pending(), "another one could lead");
-        leadership.learn(GroupId::LOG, Term(2), Some(replica(2)));
+        live.leaders.learn(GroupId::LOG, Term(2), Some(replica(2)));
         waiting.await;
     }
 }

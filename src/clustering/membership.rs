@@ -4,8 +4,9 @@
 use crate::actors::membership::{
     self, GossipIntervals, LocalNodeInfo, MembershipActor, MembershipOptions,
 };
+use duramen_api::image::ImageReceiver;
 use duramen_api::presence::PresenceBoard;
-use duramen_metadata::cluster::{Catalogue, PROTOCOL};
+use duramen_metadata::cluster::PROTOCOL;
 use duramen_observe::metrics::Metrics;
 use duramen_ops::data_dir::DataDir;
 use duramen_ops::settings::{HostPort, Settings};
@@ -15,7 +16,6 @@ use duramen_supervision::{
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 
 /// Adds the membership actor, which starts gossiping shortly after the supervision tree has started.
 pub(crate) fn spawn_membership(
@@ -24,7 +24,7 @@ pub(crate) fn spawn_membership(
     metrics: Arc<Metrics>,
     board: PresenceBoard,
     me: LocalNodeInfo,
-    catalogue: watch::Receiver<Arc<Catalogue>>,
+    catalogue: ImageReceiver,
 ) -> ActorRef<MembershipActor> {
     let gossip = &settings.gossip;
     let options = Arc::new(MembershipOptions {

@@ -74,7 +74,7 @@ impl ClusterComponents {
         peers: Arc<Peers>,
         rpc_addr: SocketAddr,
     ) -> Self {
-        let SharedReplicaDeps { settings, clock, logger, groups, leadership, .. } = context;
+        let SharedReplicaDeps { settings, clock, logger, groups, live, .. } = context;
         let presence = context.presence.clone();
         let meter = Arc::<OnceLock<PartitionUsageMeter>>::default();
         let replica_control: Arc<dyn ReplicaControl> =
@@ -85,7 +85,7 @@ impl ClusterComponents {
             fallback_addresses(&presence),
         );
         let control = Control::new(ControlParts {
-            leadership: Arc::clone(leadership),
+            live: Arc::clone(live),
             presence: presence.clone(),
             calls: Arc::new(calls),
             acts: Arc::clone(&replica_control),
@@ -94,7 +94,6 @@ impl ClusterComponents {
         });
         control.set_disk_ignores_case(ignores_case(&settings.data_dir));
         control.use_connections(Arc::downgrade(&peers) as _);
-        context.leadership.names().follow(control.watch());
         let shared: Arc<dyn ControlApi> = Arc::new(control.clone());
         let addresses = Arc::new(Addresses::new(shared, presence.clone()));
         let identity = Arc::<OnceLock<LocalIdentity>>::default();
@@ -154,7 +153,6 @@ impl ClusterComponents {
 
     /// Creates the components for a node outside any cluster, whose catalogue comes from `control`.
     pub fn none(context: &SharedReplicaDeps, control: Arc<dyn ControlApi>) -> Self {
-        context.leadership.names().follow(control.watch());
         let presence = context.presence.clone();
         let addresses = Arc::new(Addresses::new(Arc::clone(&control), presence.clone()));
         let replica_control: Arc<dyn ReplicaControl> =
@@ -255,7 +253,7 @@ impl ClusterComponentStarter {
         if self.identity.set(me.clone()).is_err() {
             return;
         }
-        let SharedReplicaDeps { settings, logger, leadership, groups, shards, seed, tls, .. } =
+        let SharedReplicaDeps { settings, logger, live, groups, shards, seed, tls, .. } =
             &self.context;
         let ReplicatorSpawnDeps { peers, root, parent, addresses, known_members: known } =
             &self.replicators;
@@ -270,7 +268,7 @@ impl ClusterComponentStarter {
         let parts = PeersParts {
             me,
             addresses: Arc::clone(addresses),
-            leadership: Arc::clone(leadership),
+            live: Arc::clone(live),
             events: Arc::new(TellReplicas(Arc::clone(groups))),
             options: ReplicatorOptions {
                 outbox: OutboxLimits {

@@ -5,7 +5,7 @@ use duramen_api::cluster_observer::ClusterObserver;
 use duramen_api::control::ControlApi;
 use duramen_api::end_offsets::{EndOffsetsApi, PartitionOffsetBounds};
 use duramen_api::groups::TopicPartition;
-use duramen_api::leadership::Leadership;
+use duramen_api::live::LiveCluster;
 use duramen_metadata::cluster::Usage;
 use duramen_model::{Clock, GroupId, Offset};
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ const IDLE_AFTER_MS: i64 = 60_000;
 pub(crate) struct PartitionUsageMeter {
     pub control: Weak<dyn ControlApi>,
     pub end_offsets: Weak<dyn EndOffsetsApi>,
-    pub leadership: Arc<Leadership>,
+    pub live: Arc<LiveCluster>,
     pub clock: Arc<dyn Clock>,
 }
 
@@ -46,7 +46,7 @@ impl PartitionUsageMeter {
             me: self.control.upgrade()?.node(),
             gossip: Arc::default(),
             connections: None,
-            reports: self.leadership.conditions(),
+            reports: &self.live.conditions,
         };
         let snapshot = observer.snapshot();
         let idle_before = self.clock.wall().0.saturating_sub(IDLE_AFTER_MS);

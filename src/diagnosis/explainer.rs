@@ -150,11 +150,11 @@ impl NodeDiagnosticsCollector {
         let names = catalogue.nodes.keys().map(|node| (*node, name_of(&catalogue, *node)));
         ClusterStateSeenByNode {
             nodes: names.collect(),
-            is_behind: !view.control.has_loaded(),
+            is_behind: !view.control.image().has_loaded(),
             is_removed: state == Some(NodeState::Removed),
             memory: MemoryPoolUsage::of_all(&self.memory),
-            is_disk_stalled: view.leadership.conditions().is_own_disk_stalled(),
-            is_on_probation: view.leadership.conditions().own().is_on_probation,
+            is_disk_stalled: view.live.conditions.is_own_disk_stalled(),
+            is_on_probation: view.live.conditions.own().is_on_probation,
             leaving: leaves.map(|me| describe_handover(&catalogue, me)),
             policy_problem: view.gate.rejects_all(),
             waits_for_policy: view.gate.waits_for().is_some(),
@@ -262,7 +262,7 @@ impl NodeDiagnosticsCollector {
             tree: self.tree.status(),
             actor_activity: readings.collect(),
             partitions: self.local_partition_facts(),
-            joining: self.groups.view.control.joining(),
+            joining: self.groups.view.control.image().joining().cloned(),
             cluster: self.cluster(),
             ports: ports.collect(),
             shards: self.shards(),

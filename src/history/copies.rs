@@ -84,8 +84,10 @@ impl HistoryStateMachine {
             return;
         }
         self.is_copying = true;
-        let reason =
-            format!("the replica copies the cold files of {}", inputs.names.of(source.node));
+        let reason = format!(
+            "the replica copies the cold files of {}",
+            inputs.image.now().node_name(source.node)
+        );
         self.enter_state(CompactionState::Copying, reason);
         out.push(HistoryCommand::Copy(source));
     }
@@ -116,7 +118,7 @@ impl HistoryStateMachine {
             (ColdFileCopyOutcome::Unsent(why), Some(PendingColdFileCopy { source, .. })) => {
                 let reason = format!(
                     "the copy of cold files waits for {}: {why}",
-                    inputs.names.of(source.node)
+                    inputs.image.now().node_name(source.node)
                 );
                 self.enter_state(CompactionState::Copying, reason);
             }

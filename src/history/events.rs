@@ -10,7 +10,7 @@ use super::{
 use crate::log::cold::ColdList;
 use crate::log::{Local, LogError};
 use duramen_api::compaction::CompactionState;
-use duramen_api::names::NodeNameLookup;
+use duramen_api::image::ImageChannel;
 use duramen_model::{Offset, ReplicaId, Term, Timestamp, with_causes};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -141,7 +141,7 @@ pub struct HistoryInputs<'f> {
     /// value in favour of a newer one beyond the backup's end offset, and the backup would lack that key.
     pub is_held_by_backup: bool,
     /// The names of the other nodes, for status messages.
-    pub names: &'f NodeNameLookup,
+    pub image: &'f ImageChannel,
     /// Whether the node may write cold files and has caught up with the catalogue. Until then, a replica may be running
     /// with outdated settings.
     pub is_current: bool,

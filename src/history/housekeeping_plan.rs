@@ -323,7 +323,7 @@ impl HistoryStateMachine {
         let needed = match it.follower {
             Some((node, None)) => {
                 return Err(waits_for(
-                    &inputs.names.of(node),
+                    &inputs.image.now().node_name(node),
                     "copies the cold files, or is about to",
                 ));
             }
@@ -341,9 +341,10 @@ impl HistoryStateMachine {
             (Verdict::Due, _) => {
                 (State::Queued, "compaction changed nothing; it runs again soon".into())
             }
-            (_, Some(node)) if backlog.unstable_bytes > 0 => {
-                waits_for(&inputs.names.of(node), "still needs records of closed segments")
-            }
+            (_, Some(node)) if backlog.unstable_bytes > 0 => waits_for(
+                &inputs.image.now().node_name(node),
+                "still needs records of closed segments",
+            ),
             (Verdict::Wait(wait), _) => (state_of(&wait), wait.to_string()),
             (Verdict::CloseSegment, _) => {
                 (State::OpenSegment, "the open segment is about to be closed".into())

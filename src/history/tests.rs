@@ -97,7 +97,7 @@ impl RetentionAndTieringSimulation {
             wall: Timestamp(0),
             instant: self.began + self.now,
             is_held_by_backup: self.is_held,
-            names: &duramen_api::names::NodeNameLookup::default(),
+            image: &duramen_api::image::ImageChannel::default(),
             is_current: true,
             has_cluster_time: self.has_cluster_time,
             compaction_requests: self.requests,

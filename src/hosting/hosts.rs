@@ -162,7 +162,8 @@ impl<S: ServiceStateMachine> PerPartitionServiceActors<S> {
         self.topics
             .groups
             .view
-            .leadership
+            .live
+            .leaders
             .until_elected(GroupId::partition_of(topic, partition))
             .await;
     }
@@ -178,12 +179,12 @@ impl<S: ServiceStateMachine> PerPartitionServiceActors<S> {
         catalogue: &'c Catalogue,
     ) -> impl Iterator<Item = (&'c TopicName, &'c Topic)> + use<'c, S> {
         let service = self.service;
-        catalogue.topics.iter().filter(move |(_, topic)| topic.internal() == Some(service))
+        catalogue.topics.internal().filter(move |(_, topic)| topic.internal() == Some(service))
     }
 
     /// Returns whether this node has loaded its catalogue since it started.
     pub fn has_loaded_catalogue(&self) -> bool {
-        self.topics.control().has_loaded()
+        self.topics.control().image().has_loaded()
     }
 
     /// Creates an internal topic for the service unless it exists, and returns its id. Waits until this node's
@@ -243,9 +244,9 @@ impl<S: ServiceStateMachine> PerPartitionServiceActors<S> {
         what: &str,
         logger: &Logger,
     ) {
-        let knows_all = self.has_loaded_catalogue();
-        let catalogue = self.topics.control().catalogue_with_restoring();
-        if !knows_all || self.topics_in(&catalogue).next().is_some() {
+        let image = self.topics.control().image();
+        let catalogue = image.with_restoring();
+        if !image.has_loaded() || self.topics_in(catalogue).next().is_some() {
             return;
         }
         let numbered =
@@ -351,7 +352,7 @@ impl<S: ServiceStateMachine> PerPartitionServiceActors<S> {
             self.update(|running| running.retain(|_, listed| *listed != handle));
         });
         let create = || (self.create)(hosted.0, hosted.1);
-        let time = Arc::clone(self.topics.groups.view.leadership.cluster_time());
+        let time = Arc::clone(&self.topics.groups.view.live.time);
         let published = Arc::clone(replica.published());
         let memory = memory::account(self.service, group, budget, self.topics.groups.view.clone())
             .reporting_to(move |bytes| published.set_state_bytes(bytes));

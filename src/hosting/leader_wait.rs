@@ -1,13 +1,11 @@
 //! Waits between the attempts of a request that needs the leader of a service's partition.
 
 use crate::replicas::topics::NodeTopicService;
-use duramen_api::leadership::Leadership;
+use duramen_api::image::ImageReceiver;
+use duramen_api::live::LiveCluster;
 use duramen_guards::Backoff;
-use duramen_metadata::cluster::Catalogue;
 use duramen_model::{GroupId, ReplicaId, Term};
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::time::timeout;
 
 /// The backoff for retrying a request while the leader stays the same. Polling is needed because there is no
@@ -16,8 +14,8 @@ const BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(2), Duration::f
 
 /// Delays the retry of a request, but wakes it as soon as its topic exists or its partition has a new leader.
 pub(crate) struct LeaderChangeWaiter<'t> {
-    leadership: &'t Leadership,
-    catalogues: watch::Receiver<Arc<Catalogue>>,
+    live: &'t LiveCluster,
+    catalogues: ImageReceiver,
     /// The leader for which the request was last woken.
     last_leader: Option<(Term, ReplicaId)>,
     backoff: Backoff,
@@ -25,11 +23,11 @@ pub(crate) struct LeaderChangeWaiter<'t> {
 
 impl<'t> LeaderChangeWaiter<'t> {
     pub fn new(topics: &'t NodeTopicService) -> Self {
-        Self::watching(&topics.groups.view.leadership, topics.control().watch())
+        Self::watching(&topics.groups.view.live, topics.control().watch())
     }
 
-    fn watching(leadership: &'t Leadership, catalogues: watch::Receiver<Arc<Catalogue>>) -> Self {
-        Self { leadership, catalogues, last_leader: None, backoff: BACKOFF }
+    fn watching(live: &'t LiveCluster, catalogues: ImageReceiver) -> Self {
+        Self { live, catalogues, last_leader: None, backoff: BACKOFF }
     }
 
     /// Waits until a retry may succeed. `group` is the Raft group of the service's partition, or `None` if the
@@ -49,15 +47,15 @@ impl<'t> LeaderChangeWaiter<'t> {
             }
             return;
         };
-        let mut changes = self.leadership.changes();
+        let mut changes = self.live.leaders.changes();
         loop {
-            let known = self.leadership.of(group);
+            let known = self.live.leaders.of(group);
             let leader = known.and_then(|known| Some((known.term, known.leader?)));
             if leader.is_some() && leader != self.last_leader {
                 self.last_leader = leader;
                 return;
             }
-            // The channel stays open, because `self.leadership` holds the sender.
+            // The channel stays open, because `self.live` holds the sender.
             let _ = changes.changed().await;
         }
     }
@@ -69,30 +67,32 @@ mod tests {
     use duramen_model::TopicId;
     use futures_util::FutureExt;
     use std::pin::pin;
+    use std::sync::Arc;
+    use tokio::sync::watch;
 
     #[test]
     fn only_a_new_leader_of_the_partition_wakes_the_request() {
-        let leadership = Leadership::default();
+        let live = LiveCluster::default();
         let (_catalogue, catalogues) = watch::channel(Arc::default());
         let group = GroupId::partition_of(TopicId(7), 0);
-        let mut wait = LeaderChangeWaiter::watching(&leadership, catalogues);
-        leadership.learn(group, Term(1), Some(ReplicaId::FIRST));
+        let mut wait = LeaderChangeWaiter::watching(&live, catalogues);
+        live.leaders.learn(group, Term(1), Some(ReplicaId::FIRST));
         assert_eq!(wait.until_changed(Some(group)).now_or_never(), Some(()));
 
         let mut changed = pin!(wait.until_changed(Some(group)));
         assert_eq!(changed.as_mut().now_or_never(), None);
-        leadership.learn(GroupId::CONTROLLER, Term(2), Some(ReplicaId::FIRST));
-        leadership.learn(group, Term(2), None);
+        live.leaders.learn(GroupId::CONTROLLER, Term(2), Some(ReplicaId::FIRST));
+        live.leaders.learn(group, Term(2), None);
         assert_eq!(changed.as_mut().now_or_never(), None);
-        leadership.learn(group, Term(2), Some(ReplicaId::FIRST));
+        live.leaders.learn(group, Term(2), Some(ReplicaId::FIRST));
         assert_eq!(changed.now_or_never(), Some(()));
     }
 
     #[test]
     fn a_new_catalogue_wakes_a_request_that_has_no_topic_yet() {
-        let leadership = Leadership::default();
+        let live = LiveCluster::default();
         let (catalogue, catalogues) = watch::channel(Arc::default());
-        let mut wait = LeaderChangeWaiter::watching(&leadership, catalogues);
+        let mut wait = LeaderChangeWaiter::watching(&live, catalogues);
         assert_eq!(wait.until_changed(None).now_or_never(), None);
         catalogue.send_replace(Arc::default());
         assert_eq!(wait.until_changed(None).now_or_never(), Some(()));

@@ -19,7 +19,7 @@ pub(super) fn account(
     ServiceMemory::new(pool, move |state_bytes| {
         let catalogue = view.control.catalogue();
         let peers = catalogue.nodes.keys().filter_map(|&node| {
-            let pool = view.leadership.conditions().status_of(node)?.memory_for(service)?;
+            let pool = view.live.conditions.status_of(node)?.memory_for(service)?;
             // A node that is down will have to load the state, so the size of its pool still counts. Its fill does
             // not, because it cannot update that report.
             let reported = if view.peers.reaches(node) { pool.fill_percent } else { 0 };

@@ -73,7 +73,6 @@ pub(crate) struct NodeMetrics {
     pub io_pool: Arc<IoPool>,
     pub crashes: Arc<CrashStore>,
     pub peers: Arc<Peers>,
-    pub names: duramen_api::names::NodeNameLookup,
     pub cluster: duramen_frontends::cluster::ClusterView,
     pub mirror_progress: Option<Arc<MirrorProgressTracker>>,
     /// The node's supervision tree. It is set once the tree has started.
@@ -104,10 +103,15 @@ impl NodeMetrics {
         self.instruments.metrics.read(snapshot);
     }
 
+    fn member_names(&self) -> Vec<(duramen_model::NodeId, String)> {
+        let catalogue = self.cluster.control.catalogue();
+        catalogue.members().map(|(id, node)| (id, node.name.clone())).collect()
+    }
+
     fn read_process(&self, snapshot: &mut Snapshot) {
         let built = [env!("CARGO_PKG_VERSION"), duramen_ops::build_info::COMMIT];
         snapshot.number(&of::BUILD_INFO, &built, 1.0);
-        for (node, name) in self.names.members() {
+        for (node, name) in self.member_names() {
             snapshot.number(&of::NODE_INFO, &[&node.label(), &name], 1.0);
         }
         snapshot.number(&of::START_TIME, &[], self.started_at.0 as f64 / 1000.0);
@@ -249,7 +253,7 @@ impl MetricsSource for NodeMetrics {
         cluster::add_to_snapshot(&mut snapshot, &self.cluster);
         let alerts = self.alerts.load();
         alerts.read(&mut snapshot);
-        let names = self.names.members().into_iter().collect();
+        let names = self.member_names().into_iter().collect();
         alerts.read_culprits(&mut snapshot, self.cluster.control.node(), &names);
         if let Some(copies) = &self.mirror_progress {
             copies.add_to_snapshot(&mut snapshot);

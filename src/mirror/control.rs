@@ -5,6 +5,7 @@ use bytes::Bytes;
 use duramen_api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
 };
+use duramen_api::image::ImageChannel;
 use duramen_metadata::cluster::{
     Access, Catalogue, Command, Node, NodeState, OnBehalf, Outcome, PROTOCOL, Placement, Rejection,
     RejectionKind, Replica, ReplicaState, Topic, TopicSettings,
@@ -13,14 +14,13 @@ use duramen_model::{NodeId, PREVIOUS_PROTOCOL, ReplicaId, TopicId};
 use duramen_ops::data_dir::MirrorOf;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::sync::watch;
 
 /// A mirror's read-only catalogue. It must not hold a reference to the shard thread, because the front ends on that
 /// thread hold a reference to this value, which would form a cycle.
 pub struct ReadOnlyMirrorCatalogue {
     me: Node,
     read_only: Arc<str>,
-    catalogue: watch::Sender<Arc<Catalogue>>,
+    images: ImageChannel,
 }
 
 impl std::fmt::Debug for ReadOnlyMirrorCatalogue {
@@ -31,7 +31,13 @@ impl std::fmt::Debug for ReadOnlyMirrorCatalogue {
 
 impl ReadOnlyMirrorCatalogue {
     /// Creates an empty catalogue for a node that has not contacted its source yet.
-    pub fn new(plan: &MirrorPlan, uuid: &str, name: String, rpc_addr: String) -> Self {
+    pub fn new(
+        plan: &MirrorPlan,
+        uuid: &str,
+        name: String,
+        rpc_addr: String,
+        images: ImageChannel,
+    ) -> Self {
         let me = Node {
             uuid: uuid.to_owned(),
             name,
@@ -42,8 +48,8 @@ impl ReadOnlyMirrorCatalogue {
             labels: BTreeMap::new(),
             state: NodeState::Active,
         };
-        let catalogue = watch::channel(Arc::default()).0;
-        Self { me, read_only: plan.read_only(), catalogue }
+        images.publish_own(Catalogue::default(), MIRROR_NODE_ID);
+        Self { me, read_only: plan.read_only(), images }
     }
 
     /// Builds a catalogue that contains the mirrored topic with `partitions` partitions, all on this node. The
@@ -71,12 +77,12 @@ impl ReadOnlyMirrorCatalogue {
             cluster_id: source.cluster_id.clone(),
             protocol: PREVIOUS_PROTOCOL,
             nodes: BTreeMap::from([(MIRROR_NODE_ID, self.me.clone())]),
-            topics: BTreeMap::from([(source.topic.clone(), topic)]),
-            access: Access {
+            topics: [(source.topic.clone(), topic)].into_iter().collect(),
+            access: Arc::new(Access {
                 generation: is_protected.into(),
                 needs_policy: is_protected,
                 ..Access::default()
-            },
+            }),
             last_topic: source.topic_id,
             last_incarnation: partitions,
             ..Catalogue::default()
@@ -85,11 +91,9 @@ impl ReadOnlyMirrorCatalogue {
 
     /// Replaces the catalogue.
     pub fn publish(&self, catalogue: Catalogue) {
-        self.catalogue.send_if_modified(|old| {
-            let is_new = **old != catalogue;
-            *old = Arc::new(catalogue);
-            is_new
-        });
+        if **self.images.now().catalogue() != catalogue {
+            self.images.publish_own(catalogue, MIRROR_NODE_ID);
+        }
     }
 
     fn reject_as_read_only<T: Send + 'static>(&self) -> Answering<T> {
@@ -100,29 +104,8 @@ impl ReadOnlyMirrorCatalogue {
 }
 
 impl ControlApi for ReadOnlyMirrorCatalogue {
-    fn catalogue(&self) -> Arc<Catalogue> {
-        self.catalogue.borrow().clone()
-    }
-
-    fn watch(&self) -> watch::Receiver<Arc<Catalogue>> {
-        self.catalogue.subscribe()
-    }
-
-    // Only this node changes the catalogue, so it cannot be stale.
-    fn is_current(&self) -> bool {
-        true
-    }
-
-    fn confirm(&self) -> Answering<()> {
-        Box::pin(std::future::ready(Ok(())))
-    }
-
-    fn has_applied_own_changes(&self) -> bool {
-        true
-    }
-
-    fn node(&self) -> Option<NodeId> {
-        Some(MIRROR_NODE_ID)
+    fn images(&self) -> &ImageChannel {
+        &self.images
     }
 
     fn leader(&self) -> Option<NodeId> {

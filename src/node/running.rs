@@ -172,7 +172,7 @@ impl Node {
     /// Returns whether the node is still reading its catalogue, and can finish doing so without other nodes.
     fn reads_its_catalogue(&self) -> bool {
         let control = &self.view.control;
-        if self.is_new || control.has_loaded() || control.joining().is_some() {
+        if self.is_new || control.image().has_loaded() || control.image().joining().is_some() {
             return false;
         }
         let group = self.formation_host.as_ref().map(|home| home.group());

@@ -3,7 +3,7 @@
 use super::facts::GroupFacts;
 use duramen_api::observe::Reason;
 use duramen_api::partition::ReplicaRole;
-use duramen_model::NodeId;
+use duramen_model::{NodeId, is_majority};
 use duramen_observe::alerts::kinds::NO_MAJORITY;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -107,5 +107,5 @@ pub(crate) fn no_majority_advice() -> String {
 
 fn has_majority(voters: &BTreeMap<NodeId, bool>) -> bool {
     let is_reachable = voters.values().filter(|is_reachable| **is_reachable).count();
-    is_reachable > voters.len() / 2
+    is_majority(is_reachable, voters.len())
 }

@@ -50,7 +50,7 @@ impl NodeReadiness {
     /// Returns the node's readiness, judged only by whether its catalogue is current.
     fn catalogue_condition(&self) -> SubsystemReadiness {
         let control = &self.groups.view.control;
-        if self.groups.is_new || control.has_loaded() {
+        if self.groups.is_new || control.image().has_loaded() {
             return SubsystemReadiness::Ready;
         }
         let since = self.groups.clock.monotonic().saturating_sub(self.started);
@@ -65,7 +65,7 @@ impl NodeReadiness {
     /// clients.
     fn non_member_reason(&self) -> Option<&'static str> {
         let control = &self.groups.view.control;
-        if control.joining().is_some() {
+        if control.image().joining().is_some() {
             return Some("joining: the node is not a member of a cluster yet");
         }
         let is_removed =
@@ -92,7 +92,7 @@ impl NodeReadiness {
 
     /// Returns the status of the disk if it has stalled. The node stays ready, because it directs clients to other nodes.
     fn of_disk(&self) -> Option<SubsystemStatus> {
-        self.groups.view.leadership.conditions().is_own_disk_stalled().then(|| SubsystemStatus {
+        self.groups.view.live.conditions.is_own_disk_stalled().then(|| SubsystemStatus {
             subsystem: "disk".into(),
             condition: SubsystemReadiness::Degraded,
             reason:

@@ -104,9 +104,9 @@ async fn run(
     let mut others = presence.other_clusters();
     let eviction = tokio::select! {
         never = watching_disk => never,
-        _ = until_catalogue(&*control, |_| control.is_given_up()) => Eviction::Lost,
+        _ = until_catalogue(&*control, |image| image.is_given_up()) => Eviction::Lost,
         Ok(others) = others.wait_for(|others| {
-            control.has_loaded() && is_displaced(&control.catalogue(), others, is_new, has_records())
+            control.image().has_loaded() && is_displaced(&control.catalogue(), others, is_new, has_records())
         }) => {
             warn!(logger, "this node has met another cluster"; "clusters" => ?*others);
             Eviction::Displaced

@@ -8,10 +8,10 @@ use duramen_metadata::cluster::recovery::{
     PartitionRecovery, RebuiltPartition, Recoveries, RecoveryStep, Source, Survey,
 };
 use duramen_metadata::cluster::{
-    Catalogue, GROUPS_SERVICE, Placement, ReplicaState, TRANSACTIONS_SERVICE, Topic, Users,
+    Catalogue, GROUPS_SERVICE, Placement, ReplicaState, TRANSACTIONS_SERVICE, Topic,
 };
 use duramen_metadata::coverage_point;
-use duramen_model::{GroupId, NodeId, ReplicaId, TopicName, with_causes};
+use duramen_model::{GroupId, NodeId, ReplicaId, TopicName, is_majority, with_causes};
 use futures_util::{StreamExt, stream};
 use slog::info;
 use std::io;
@@ -29,7 +29,6 @@ pub(super) struct RecoveryRound<'d> {
     /// Tells this start of the task apart from earlier ones.
     attempt: u32,
     me: NodeId,
-    users: Arc<Users>,
     catalogue: Arc<Catalogue>,
 }
 
@@ -50,20 +49,13 @@ impl RecoveringPartition<'_> {
 }
 
 impl<'d> RecoveryRound<'d> {
-    /// Reads the controller's state. Its two halves match, because they are published on this thread.
     pub fn new(deps: &'d RecoveryDeps, attempt: u32) -> Option<Self> {
         let control = &deps.control;
-        Some(Self {
-            deps,
-            attempt,
-            me: control.node()?,
-            users: control.users(),
-            catalogue: control.catalogue(),
-        })
+        Some(Self { deps, attempt, me: control.node()?, catalogue: control.catalogue() })
     }
 
     pub fn recoveries(&self) -> &Recoveries {
-        self.users.recoveries()
+        &self.catalogue.recoveries
     }
 
     /// Runs the round, and returns its first error. `settled_recovery` is the last recovery whose services this node
@@ -119,9 +111,9 @@ impl<'d> RecoveryRound<'d> {
         });
         let needed: Vec<_> = needed.map(|(group, state)| (group, state.recovery)).collect();
         let context = self.deps.context.clone();
-        let users = Arc::clone(&self.users);
+        let recoveries = Arc::clone(&self.catalogue.recoveries);
         on_disk(move || {
-            retained::sweep(&context, &users.recoveries().released, me)?;
+            retained::sweep(&context, &recoveries.released, me)?;
             staging::sweep(&context, &needed)
         })
         .await
@@ -135,7 +127,7 @@ impl<'d> RecoveryRound<'d> {
         let RecoveringPartition { group, state, .. } = *partition;
         // A lost leader cannot announce that it has stepped down.
         for node in self.recoveries().lost.keys() {
-            self.deps.context.leadership.learn_withdrawal(group, *node);
+            self.deps.context.live.leaders.learn_withdrawal(group, *node);
         }
         for (&replica, stored) in &state.survivors {
             // A replica stays registered until it has stopped and its files are set aside.
@@ -286,12 +278,9 @@ impl<'d> RecoveryRound<'d> {
 
     fn is_replicated(&self, partition: &RecoveringPartition<'_>) -> bool {
         let RecoveringPartition { group, topic, placement, .. } = *partition;
-        let goal = self.catalogue.replica_goals().of_partition(
-            group,
-            topic,
-            &self.users.options().overrides,
-        );
-        placement.staying().filter(|it| it.state == ReplicaState::Member).count() > goal / 2
+        let goal =
+            self.catalogue.replica_goals().of_partition(group, topic, &self.catalogue.overrides);
+        is_majority(placement.nodes_in(ReplicaState::Member).count(), goal)
     }
 }
 

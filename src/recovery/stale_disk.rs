@@ -6,8 +6,9 @@ use crate::log::token_file::TokenFile;
 use crate::replicas::partition::SharedReplicaDeps;
 use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_api::control::{ControlApi, until_catalogue};
+use duramen_api::image::ClusterImage;
+use duramen_metadata::cluster::DirectoryToken;
 use duramen_metadata::cluster::options::OptionChange;
-use duramen_metadata::cluster::{Catalogue, DirectoryToken};
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_metadata::knob;
 use duramen_model::{Feature, with_causes};
@@ -24,7 +25,7 @@ const RENEWAL_SECONDS: u64 = 60;
 pub(super) async fn until_proved(context: &SharedReplicaDeps, control: &dyn ControlApi) {
     let file = TokenFile { disk: context.disk.clone(), path: context.settings.data_dir.join(NAME) };
     let interval = Duration::from_secs(knob!("node.token-seconds", RENEWAL_SECONDS, [1, 2]));
-    let shared = || control.users().options().directory_tokens.get(&control.node()?).copied();
+    let shared = || control.catalogue().directory_tokens.get(&control.node()?).copied();
     loop {
         // Read the file each time, because a write that reported an error may have taken effect.
         let reader = file.clone();
@@ -37,14 +38,14 @@ pub(super) async fn until_proved(context: &SharedReplicaDeps, control: &dyn Cont
                 continue;
             }
         };
-        let is_outgrown = |_: &Catalogue| {
+        let is_outgrown = |_: &ClusterImage| {
             shared().is_some_and(|shared| own.is_outgrown_by(shared))
                 && !is_injected(InjectedBug::TrustOwnDisk)
         };
         if timeout(interval, until_catalogue(control, is_outgrown)).await.is_ok() {
             return;
         }
-        let catalogue = control.catalogue();
+        let catalogue = control.image();
         // Counting on without the controller's word would let an old copy overtake the token that exposes it.
         if catalogue.nodes.len() > 1
             && catalogue.supports(Feature::DirectoryTokens)

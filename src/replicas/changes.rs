@@ -52,22 +52,7 @@ pub(super) fn changed_topics(
     {
         return None;
     }
-    let mut changed = BTreeSet::new();
-    let mut old = before.topics.iter().peekable();
-    for (name, topic) in &now.topics {
-        let mut was = old.next_if(|(known, _)| *known == name);
-        if was.is_none() {
-            while let Some((deleted, _)) = old.next_if(|(known, _)| *known < name) {
-                changed.insert(deleted.clone());
-            }
-            was = old.next_if(|(known, _)| *known == name);
-        }
-        if was.is_none_or(|(_, was)| was != topic) {
-            changed.insert(name.clone());
-        }
-    }
-    changed.extend(old.map(|(deleted, _)| deleted.clone()));
-    Some(changed)
+    Some(now.topics.changed_since(&before.topics).cloned().collect())
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use duramen_frontends::peers::connection_pool::PeerConnectionPool;
 use duramen_frontends::storage::compaction::{CompactionApi, to_pb};
 use duramen_metadata::cluster::Topic;
 use duramen_metadata::knob;
-use duramen_model::{Clock, GroupId, NodeId, TopicId, TopicName, with_causes};
+use duramen_model::{Clock, GroupId, NodeId, TopicId, TopicName, is_majority, with_causes};
 use futures_util::future::{BoxFuture, join_all};
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -64,7 +64,7 @@ impl NodeCompactionService {
         group: GroupId,
         bytes_max: u64,
     ) -> (u64, Option<CopyPermit>) {
-        let pacer = self.topics.groups.view.leadership.copies().to(node);
+        let pacer = self.topics.groups.view.live.copies.to(node);
         let bytes = bytes_max.min(pacer.piece_bytes()).min(PART_BYTES as u64);
         let mut admission = pin!(pacer.admit(bytes));
         while !self.is_needed_for_majority(group) {
@@ -85,7 +85,8 @@ impl NodeCompactionService {
         let me = view.control.node();
         let others_in_sync =
             voters.iter().filter(|voter| Some(voter.id.node()) != me && voter.is_in_sync()).count();
-        others_in_sync <= voters.len() / 2 && voters.iter().any(|voter| Some(voter.id.node()) == me)
+        !is_majority(others_in_sync, voters.len())
+            && voters.iter().any(|voter| Some(voter.id.node()) == me)
     }
 
     /// Queries a node for the compaction status of its replicas of a topic. If `start` is set, also requests a
@@ -211,8 +212,7 @@ impl ColdFilePeerClient for NodeCompactionService {
         // Until it has read a catalogue, a member does not know that it has peers. A mirror has none.
         let view = &self.topics.groups.view;
         self.topics.read_only.is_some()
-            || view.control.catalogue().is_founded()
-                && view.leadership.cluster_time().is_confirmed()
+            || view.control.catalogue().is_founded() && view.live.time.is_confirmed()
     }
 
     fn is_upgraded_topic(&self, topic: TopicId) -> Option<bool> {
@@ -221,11 +221,11 @@ impl ColdFilePeerClient for NodeCompactionService {
             return Some(true);
         }
         let control = self.topics.control();
-        control.catalogue().is_upgraded_topic(topic, control.users().recoveries())
+        control.catalogue().is_upgraded_topic(topic)
     }
 
     fn confirm_settings(&self) -> BoxFuture<'_, ()> {
-        Box::pin(self.topics.groups.view.leadership.target_confirmations().until_current())
+        Box::pin(self.topics.groups.view.live.target_confirmations.until_current())
     }
 
     fn read(

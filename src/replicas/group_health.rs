@@ -49,16 +49,16 @@ impl RaftGroupHealth {
         };
         let mut growing_backlogs = replica.published().growing_backlogs();
         growing_backlogs.retain(|backlog| self.view.peers.reaches(backlog.node));
-        let copy_rate = self.view.leadership.copies().limiter().rate();
+        let copy_rate = self.view.live.copies.limiter().rate();
         GroupFacts {
             growing_backlogs,
             copy_bytes_per_second: copy_rate.filter(|_| group != GroupId::CONTROLLER),
             are_learners_permanent: group == GroupId::CONTROLLER
-                && self.view.control.has_loaded()
+                && self.view.control.image().has_loaded()
                 && has_all_voters(),
             voters: reached(catalogue_voters.as_ref().unwrap_or(&members.voters)),
             outgoing: reached(&members.outgoing),
-            leaderless: self.view.leadership.leaderless_since(group),
+            leaderless: self.view.live.leaders.leaderless_since(group),
         }
     }
 

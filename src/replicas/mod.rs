@@ -254,7 +254,7 @@ impl Partitions {
     /// Returns the error of the first change that failed. The other changes are made where possible, and another call
     /// makes the rest.
     pub async fn follow(&self, catalogue: &Catalogue, me: NodeId) -> Result<(), ReconcileError> {
-        self.follow_since(None, catalogue, &Recoveries::default(), true, me).await
+        self.follow_since(None, catalogue, true, me).await
     }
 
     /// Like [`Partitions::follow`], but skips the topics that are unchanged since `before`. That is the catalogue of
@@ -266,7 +266,6 @@ impl Partitions {
         &self,
         before: Option<&Catalogue>,
         catalogue: &Catalogue,
-        recoveries: &Recoveries,
         has_loaded: bool,
         me: NodeId,
     ) -> Result<(), ReconcileError> {
@@ -297,17 +296,14 @@ impl Partitions {
                 }
             }
         }
-        let dropped = self.drop_replicas(unlisted, &placements, recoveries).await;
+        let dropped = self.drop_replicas(unlisted, &placements, &catalogue.recoveries).await;
         // Dropping replicas has just made room on a full disk.
         let raised = self.raise_format(format_of(catalogue.protocol)).await;
         let reconfigured = self.reconfigure(changed).await;
         let mut failed = dropped.and(raised).and(reconfigured);
         let is_new = |hosted: &&Hosted<'_>| hosted.replica.id.incarnation() > *seen;
-        let new: Vec<ReplicaStartSpec> = wanted
-            .values()
-            .filter(is_new)
-            .map(|hosted| plan_of_new(hosted, catalogue, recoveries))
-            .collect();
+        let new: Vec<ReplicaStartSpec> =
+            wanted.values().filter(is_new).map(|hosted| plan_of_new(hosted, catalogue)).collect();
         // An old replica that failed to close keeps its files, and so blocks a new replica of the same partition. In
         // that case, add no replica at all. `add` records all incarnations so far as seen, so the blocked replica
         // would never be created.
@@ -427,7 +423,7 @@ impl Partitions {
             // Forget the leader only if the Raft group no longer exists anywhere. Other nodes report a leader only
             // once, so this node would not learn it again.
             if !placements.contains_key(&local.plan.group) {
-                self.0.context.leadership.forget(local.plan.group);
+                self.0.context.live.leaders.forget(local.plan.group);
             }
         }
         self.0.registry.remove_replicas(&closed);

@@ -231,6 +231,6 @@ impl EndOffsetsApi for PartitionOffsetLookup {
 
     fn recovery_gaps(&self, at: &TopicPartition) -> Vec<Range<Offset>> {
         let Some(topic) = self.topic_id(&at.topic) else { return Vec::new() };
-        self.control.users().recoveries().gaps(GroupId::partition_of(topic, at.partition))
+        self.control.catalogue().recoveries.gaps(GroupId::partition_of(topic, at.partition))
     }
 }

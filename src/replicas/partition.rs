@@ -33,7 +33,7 @@ use crate::partition::rollback::RollbackFlag;
 use crate::partition::table::IndexMemory;
 use crate::replicas::shards::{NodeShardThreads, ReplicaShard};
 use crate::tree::supervisor;
-use duramen_api::leadership::Leadership;
+use duramen_api::live::LiveCluster;
 use duramen_api::partition::Partition as PartitionObject;
 use duramen_api::presence::PresenceBoard;
 use duramen_guards::tls::ClientTls;
@@ -92,7 +92,7 @@ pub(crate) struct SharedReplicaDeps {
     pub rollback: Arc<RollbackFlag>,
     /// Lets a backup delay acknowledgements.
     pub ack_hold: Arc<AckHold>,
-    pub leadership: Arc<Leadership>,
+    pub live: Arc<LiveCluster>,
     pub peer_sender: Arc<dyn PeerPost>,
     pub single_node: Arc<dyn SingleNodeCheck>,
     pub plugins: Arc<Plugins>,
@@ -292,7 +292,7 @@ impl RunningReplica {
             me: partition_plan.replica_id,
             founders: partition_plan.initial_voters.clone(),
             published: Arc::clone(&published),
-            leadership: Arc::clone(&context.leadership),
+            live: Arc::clone(&context.live),
             wanted: Arc::clone(&members),
             planned_incarnation: Arc::clone(&context.groups.planned_incarnation),
             heartbeats: Arc::clone(&context.groups.heartbeats),

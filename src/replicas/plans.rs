@@ -1,7 +1,6 @@
 //! Converts between a replica's `ReplicaStartSpec`, its record in the data directory, and its entry in the catalogue.
 
 use super::partition::ReplicaStartSpec;
-use duramen_metadata::cluster::recovery::Recoveries;
 use duramen_metadata::cluster::{Catalogue, Hosted, ReplicaState, TopicSettings};
 use duramen_ops::data_dir::ReplicaRecord;
 
@@ -30,12 +29,12 @@ pub(super) fn record_of(plan: &ReplicaStartSpec) -> Option<ReplicaRecord> {
 }
 
 /// Builds the specification of a replica that is new on this node, and may be the result of a recovery.
-pub(super) fn plan_of_new(
-    hosted: &Hosted<'_>,
-    catalogue: &Catalogue,
-    recoveries: &Recoveries,
-) -> ReplicaStartSpec {
-    let result = recoveries.results(hosted.group).iter().find(|it| it.founder == hosted.replica.id);
+pub(super) fn plan_of_new(hosted: &Hosted<'_>, catalogue: &Catalogue) -> ReplicaStartSpec {
+    let result = catalogue
+        .recoveries
+        .results(hosted.group)
+        .iter()
+        .find(|it| it.founder == hosted.replica.id);
     ReplicaStartSpec { rebuilt_by: result.map(|it| it.recovery), ..plan_from(hosted, catalogue) }
 }
 

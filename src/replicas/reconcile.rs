@@ -33,30 +33,25 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
         warn!(logger, "the data directory is not migrated yet"; "error" => with_causes(&error));
         tokio::time::sleep(RETRY_DELAY).await;
     }
-    let mut catalogues = control.watch_with_restoring();
+    let mut catalogues = control.watch();
     let mut before: Option<Arc<Catalogue>> = None;
-    let targets = partitions.0.context.leadership.target_confirmations();
+    let targets = &partitions.0.context.live.target_confirmations;
     let mut served_request = None;
     let mut has_loaded = false;
     loop {
-        catalogues.mark_unchanged();
-        // Read `has_loaded` before the catalogue. In the other order, a stale catalogue could be taken for current.
-        if !has_loaded && control.has_loaded() {
+        let image = catalogues.borrow_and_update().clone();
+        if !has_loaded && image.has_loaded() {
             has_loaded = true;
             // Compare all topics again, because settings were not applied while the catalogue was stale.
             before = None;
         }
-        let catalogue = catalogues.borrow().clone();
-        // This is read after the catalogue, so it includes every recovery that the catalogue reflects.
-        let users = control.users();
+        let catalogue = Arc::clone(image.with_restoring());
         // A node that was given up keeps its files, because they may hold the only copy of the lost records.
-        let me = control.node().filter(|_| !control.is_given_up());
+        let me = image.node.filter(|_| !image.is_given_up());
         let step = task::TracedTaskStep::named("FollowCatalogue");
         let followed = match me {
             Some(me) => {
-                partitions
-                    .follow_since(before.as_deref(), &catalogue, users.recoveries(), has_loaded, me)
-                    .await
+                partitions.follow_since(before.as_deref(), &catalogue, has_loaded, me).await
             }
             None => Ok(()),
         };

@@ -10,7 +10,7 @@ use crate::actors::handle::PartitionHandle;
 use duramen_api::partition::PartitionApi;
 use duramen_metadata::cluster::view::ClusterSnapshot;
 use duramen_metadata::cluster::{NodeState, Placement, ReplicaState};
-use duramen_model::{GroupId, NodeId, ReplicaId};
+use duramen_model::{GroupId, NodeId, ReplicaId, is_majority};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -92,10 +92,10 @@ impl StartupSync {
         groups: &RaftGroupHealth,
         controller: &PartitionHandle,
     ) -> Result<Vec<GroupId>, String> {
-        if !groups.view.control.has_loaded() {
+        let catalogue = groups.view.control.image();
+        if !catalogue.has_loaded() {
             return Err("the catalogue is not current".into());
         }
-        let catalogue = groups.view.control.catalogue();
         if !catalogue.nodes.contains_key(&me) {
             return Err("the catalogue does not list the node yet".into());
         }
@@ -115,14 +115,13 @@ impl StartupSync {
         {
             return Err("the controller lacks a voter".into());
         }
-        let users = groups.view.control.users();
         let mut awaited = vec![GroupId::CONTROLLER];
         for (group, name, topic, placement) in catalogue.partitions() {
             // Such a partition waits for other nodes, whose failure must not keep this one out of service.
             if !has_writable_majority(&snapshot, group, placement) {
                 continue;
             }
-            let wanted = match users.options().overrides.pin(group) {
+            let wanted = match catalogue.overrides.pin(group) {
                 Some(_) => placement.staying().count(),
                 None => topic.replication_factor as usize,
             };
@@ -152,5 +151,5 @@ fn has_writable_majority(
 ) -> bool {
     let nodes = placement.voters().map(|voter| snapshot.node(voter.node()));
     let writable = nodes.filter(|node| !node.is_down() && node.condition.can_store(group));
-    2 * writable.count() > placement.voters().count()
+    is_majority(writable.count(), placement.voters().count())
 }

@@ -8,7 +8,6 @@ use crate::actors::task::TracedTaskStep;
 use crate::history::{Event, TombstoneExpiryOffsetLimit};
 use crate::replicas::group_health::name_of;
 use crate::tree::task;
-use duramen_api::topics::TopicsApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::storage::compaction::CompactionApi;
 use duramen_metadata::cluster::{Catalogue, Topic};
@@ -52,10 +51,8 @@ async fn run(
 ) {
     let mut catalogues = topics.control().watch();
     loop {
-        catalogues.mark_unchanged();
-        // Read `is_current` before the catalogue. In the other order, a stale catalogue could be taken for current.
-        let is_current = topics.is_current();
-        let catalogue = catalogues.borrow().clone();
+        let catalogue = catalogues.borrow_and_update().clone();
+        let is_current = catalogue.has_loaded();
         let compacted =
             catalogue.topics.iter().filter(|(_, it)| is_current && it.settings.asks_compaction());
         futures_util::stream::iter(compacted)

@@ -62,7 +62,7 @@ impl NodeTopicService {
     }
 
     fn known_leader(&self, group: GroupId) -> Option<(NodeId, Term)> {
-        let known = self.groups.view.leadership.of(group);
+        let known = self.groups.view.live.leaders.of(group);
         let known_here = known.and_then(|known| Some((known.leader?.node(), known.term)));
         known_here.or_else(|| {
             let here = self.partitions.of_group(group)?;
@@ -78,9 +78,8 @@ impl NodeTopicService {
         partition: u32,
     ) -> Result<RemotePartitionLocation, TopicError> {
         let name = TopicName::new(topic)?;
-        // Read `is_current` before the catalogue. In the other order, a stale catalogue could be taken for current.
-        let is_current = self.is_current();
-        let catalogue = self.control().catalogue();
+        let catalogue = self.control().image();
+        let is_current = catalogue.has_loaded();
         let Some(known) = catalogue.topics.get(&name) else {
             if !is_current {
                 return Err(TopicError::NotKnownYet { topic: topic.into() });
@@ -119,7 +118,7 @@ impl NodeTopicService {
     }
 
     fn view_of(&self, name: &TopicName, topic: &Topic) -> TopicView {
-        let overrides = self.groups.view.leadership.conditions().overrides();
+        let overrides = &self.control().catalogue().overrides;
         let partitions = (0u32..).zip(&topic.partitions).map(|(partition, placement)| {
             let group = GroupId::partition_of(topic.id, partition);
             let known = self.known_leader(group);
@@ -204,7 +203,7 @@ impl TopicsApi for NodeTopicService {
         }
         Box::pin(async move {
             let mut catalogues = self.control().watch();
-            let mut leaders = self.groups.view.leadership.changes();
+            let mut leaders = self.groups.view.live.leaders.changes();
             let mut presence = self.groups.view.presence.watch();
             let mut connections = self.groups.view.peers.watch();
             loop {
@@ -252,7 +251,7 @@ impl TopicsApi for NodeTopicService {
         let group = self.group(topic, partition);
         Box::pin(async move {
             if let Some(group) = group {
-                self.groups.view.leadership.until_elected(group).await;
+                self.groups.view.live.leaders.until_elected(group).await;
             }
         })
     }
@@ -279,11 +278,10 @@ impl TopicsApi for NodeTopicService {
     }
 
     fn may_be_stale_for(&self, topic: &str, partition: u32) -> bool {
-        let lacks = || {
-            let catalogue = self.control().catalogue();
-            catalogue.topics.get(topic).is_none_or(|it| it.partitions.len() <= partition as usize)
-        };
-        lacks() && self.is_current() && TopicName::new(topic).is_ok()
+        let image = self.control().image();
+        let is_lacking =
+            image.topics.get(topic).is_none_or(|it| it.partitions.len() <= partition as usize);
+        is_lacking && image.has_loaded() && TopicName::new(topic).is_ok()
     }
 
     #[allow(clippy::disallowed_methods, reason = "front ends confirm through `api::confirm`")]
@@ -292,12 +290,12 @@ impl TopicsApi for NodeTopicService {
     }
 
     fn is_current(&self) -> bool {
-        self.control().has_loaded()
+        self.control().image().has_loaded()
     }
 
     fn awaits_first_leader(&self, topic: &str, partition: u32) -> bool {
         self.group(topic, partition).is_some_and(|group| {
-            let known = self.groups.view.leadership.of(group);
+            let known = self.groups.view.live.leaders.of(group);
             self.known_leader(group).is_none() && known.is_none_or(|known| known.term <= Term(1))
         })
     }
@@ -326,7 +324,7 @@ impl TopicsApi for NodeTopicService {
     }
 
     fn condition_of(&self, node: NodeId) -> Arc<NodeSelfReportedHealth> {
-        self.groups.view.leadership.conditions().of(node)
+        self.groups.view.live.conditions.of(node)
     }
 
     fn cluster_snapshot(&self) -> ClusterSnapshot {
@@ -334,13 +332,13 @@ impl TopicsApi for NodeTopicService {
     }
 
     fn last_led_term(&self, topic: &str, partition: u32) -> Term {
-        let leadership = &self.groups.view.leadership;
-        self.group(topic, partition).map_or(Term(0), |group| leadership.last_led_term(group))
+        let live = &self.groups.view.live;
+        self.group(topic, partition).map_or(Term(0), |group| live.leaders.last_led_term(group))
     }
 
     fn leaderless_for(&self, topic: &str, partition: u32) -> Duration {
         let Some(group) = self.group(topic, partition) else { return Duration::ZERO };
-        if let Some(since) = self.groups.view.leadership.leaderless_since(group) {
+        if let Some(since) = self.groups.view.live.leaders.leaderless_since(group) {
             return self.groups.clock.monotonic().saturating_sub(since);
         }
         // A node without a replica does not see elections. It goes by the time for which the leader has been gone or, if

@@ -4,10 +4,11 @@
 use super::revocations;
 use crate::tree::{NodeError, task};
 use duramen_api::control::ControlApi;
+use duramen_api::image::ImageReceiver;
 use duramen_guards::tls::{
     Described, Faults, Generation, NodeFiles, PeerIdentity, Reloaded, Tls, TlsFiles, describe,
 };
-use duramen_metadata::cluster::{Catalogue, NodeState};
+use duramen_metadata::cluster::NodeState;
 use duramen_metadata::coverage_point;
 use duramen_model::Clock;
 use duramen_observe::metrics::Counter;
@@ -20,7 +21,6 @@ use std::io;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::MissedTickBehavior;
 
@@ -48,7 +48,7 @@ pub(crate) struct NodeCertificates {
     /// The reason why a revocation list cannot be shared with the other nodes.
     pub(super) sharing_problem: Mutex<Option<String>>,
     /// The node's UUID and a watch of the catalogue, which has the name and host by which other members know this node.
-    membership: OnceLock<(String, watch::Receiver<Arc<Catalogue>>)>,
+    membership: OnceLock<(String, ImageReceiver)>,
     logger: Logger,
 }
 

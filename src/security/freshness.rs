@@ -79,6 +79,7 @@ mod tests {
     use super::*;
     use bytes::Bytes;
     use duramen_api::control::{Answered, Answering, ControlError, Joined, NodeJoinRequest};
+    use duramen_api::image::ImageChannel;
     use duramen_metadata::cluster::{Command, OnBehalf, Outcome};
     use duramen_model::{ManualClock, NodeId, Timestamp};
     use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -89,23 +90,15 @@ mod tests {
     /// A mock controller that may or may not respond. Each response takes a third of `STALE_AFTER`.
     #[derive(Debug)]
     struct MockControllerLeader {
-        catalogue: watch::Sender<Arc<Catalogue>>,
+        images: ImageChannel,
         clock: Arc<ManualClock>,
         is_there: AtomicBool,
         asked: AtomicU64,
     }
 
     impl ControlApi for MockControllerLeader {
-        fn catalogue(&self) -> Arc<Catalogue> {
-            self.catalogue.borrow().clone()
-        }
-
-        fn watch(&self) -> watch::Receiver<Arc<Catalogue>> {
-            self.catalogue.subscribe()
-        }
-
-        fn node(&self) -> Option<NodeId> {
-            None
+        fn images(&self) -> &ImageChannel {
+            &self.images
         }
 
         fn leader(&self) -> Option<NodeId> {
@@ -139,7 +132,9 @@ mod tests {
 
     impl MockControllerLeader {
         fn switch(&self, is_on: bool) {
-            self.catalogue.send_modify(|known| Arc::make_mut(known).access.is_on = is_on);
+            let mut catalogue = Catalogue::default();
+            Arc::make_mut(&mut catalogue.access).is_on = is_on;
+            self.images.update(|image| image.set_catalogue(Arc::new(catalogue)));
         }
 
         async fn until_asked(&self, more: u64) {
@@ -154,7 +149,7 @@ mod tests {
     fn the_catalogue_is_stale_only_while_access_control_is_on_and_the_leader_does_not_answer() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let leader = Arc::new(MockControllerLeader {
-            catalogue: watch::Sender::default(),
+            images: ImageChannel::default(),
             clock: Arc::new(ManualClock::at(Timestamp(0))),
             is_there: AtomicBool::new(true),
             asked: AtomicU64::new(0),

@@ -264,19 +264,18 @@ impl AccessControlManager {
         let mut saved_is_on = None;
         let mut marker_update = pin!(Fuse::terminated());
         loop {
-            catalogues.mark_unchanged();
-            // Read these two before the catalogue. In the other order, a stale catalogue could be taken for current.
+            // A confirmation is published after the image that it covers, and holds for all later ones.
             let confirmed_at = *confirmations.borrow_and_update();
-            let has_loaded = control.has_loaded();
-            let catalogue = catalogues.borrow().clone();
+            let image = catalogues.borrow_and_update().clone();
+            let (catalogue, has_loaded) = (Arc::clone(image.catalogue()), image.has_loaded());
             let is_on = self.is_on(&catalogue);
             let doubtful = *doubts.borrow_and_update();
             let version = (catalogue.access.generation, catalogue.supports(Feature::StrictAccess));
             let state = self.policy_status(has_loaded, is_on, doubtful);
             // Apply the quotas even if they may be stale, which is better than having none. Apply them before the
             // users, because a request that changes a quota completes once the users' new generation is in effect.
-            let users = control.users();
-            quotas.set_users(users.quotas());
+            let users = Arc::clone(&catalogue.users);
+            quotas.set_users(&catalogue.quotas);
             let users = (has_loaded && state != AccessPolicyStatus::Doubtful).then_some(users);
             let users_generation = users.as_ref().map(|users| users.generation);
             let has_other_users =
@@ -305,7 +304,7 @@ impl AccessControlManager {
                     let is_protected = is_on || self.settings.policy_file.is_some();
                     self.authenticator.require_node_proof(is_protected);
                 }
-                self.apply(state, &catalogue, &*control).await;
+                self.apply(state, &catalogue).await;
                 let is_open_start = known
                     .is_none_or(|(was, ..)| was == AccessPolicyStatus::Awaited)
                     && matches!(state, AccessPolicyStatus::Off | AccessPolicyStatus::Awaited);
@@ -326,7 +325,7 @@ impl AccessControlManager {
             } else if has_other_users {
                 // Only the users have changed. Apply the same policy again, because that makes open streams recheck
                 // their user as well as their permissions.
-                self.apply(state, &catalogue, &*control).await;
+                self.apply(state, &catalogue).await;
             }
             // Extend the expiry last, so that a confirmation never prolongs the policy that it has replaced.
             self.gate.set_expiry(self.policy_expiry(state, confirmed_at));
@@ -393,22 +392,18 @@ impl AccessControlManager {
         }
     }
 
-    async fn apply(
-        &self,
-        state: AccessPolicyStatus,
-        catalogue: &Arc<Catalogue>,
-        control: &dyn ControlApi,
-    ) {
+    async fn apply(&self, state: AccessPolicyStatus, catalogue: &Arc<Catalogue>) {
         let is_doubtful = matches!(state, AccessPolicyStatus::Doubtful | AccessPolicyStatus::Saved)
             && catalogue.is_founded();
         let manager = self.clone();
+        let users = Arc::clone(&catalogue.users);
         let catalogue = Arc::clone(catalogue);
         let building = task::blocking_if_large(catalogue.access.policy.count(), move || {
             let policies = |state| manager.policies(state, &catalogue);
             (is_doubtful.then(|| policies(AccessPolicyStatus::On)), policies(state))
         });
         let (last_known, current) = building.await;
-        self.authenticator.set_last_known(last_known.map(|policies| (policies, control.users())));
+        self.authenticator.set_last_known(last_known.map(|policies| (policies, users)));
         self.gate.set(current);
     }
 

@@ -28,8 +28,8 @@ async fn adopt(certificates: &NodeCertificates, control: &dyn ControlApi) {
     let mut changes = control.watch();
     let mut adopted = Revocations::default();
     loop {
-        let users = control.users();
-        let stored = &users.options().revocations;
+        let image = control.image();
+        let stored = &*image.revocations;
         if !stored.is_empty() && *stored != adopted {
             adopted.clone_from(stored);
             match certificates.tls.set_shared_lists(&stored.pem()) {
@@ -65,8 +65,8 @@ async fn publish(certificates: &NodeCertificates, control: &dyn ControlApi) {
 /// Stores a list, unless the controller has one that is as new. Fails if the other nodes will never get the list.
 async fn store(control: &dyn ControlApi, list: RevocationList) -> Result<(), String> {
     loop {
-        let users = control.users();
-        let stored = &users.options().revocations;
+        let image = control.image();
+        let stored = &*image.revocations;
         if stored.conflict_with(&list) {
             return Err(CONFLICT.into());
         }
@@ -74,7 +74,7 @@ async fn store(control: &dyn ControlApi, list: RevocationList) -> Result<(), Str
             return Ok(());
         }
         stored.check_room(&list).map_err(|rejection| rejection.message)?;
-        if control.has_loaded() {
+        if image.has_loaded() {
             // The next iteration sees whether this has worked.
             let change = OptionChange::Revocation(list.clone());
             let _ = timeout(STORE_TIMEOUT, control.change_option(None, change)).await;

@@ -206,7 +206,7 @@ impl Cluster {
     /// the highest term.
     pub fn leader_now(&self, group: GroupId) -> Option<usize> {
         let led = self.nodes().filter_map(|(number, node)| {
-            let known = node.cluster().leadership.of(group)?;
+            let known = node.cluster().live.leaders.of(group)?;
             known.led_here.map(|_| (known.term, number))
         });
         led.max().map(|(_, number)| number)

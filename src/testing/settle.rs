@@ -49,7 +49,7 @@ fn can_settle(node: &TestNode, nodes: &[&TestNode], running: &BTreeSet<NodeId>) 
         let entry = me.and_then(|me| catalogue.nodes.get(&me));
         let voters: Vec<_> = catalogue.controller.voters.iter().map(|id| id.node()).collect();
         entry.is_some_and(|entry| entry.state == NodeState::Removed)
-            || control.has_loaded() && !voters.is_empty() && !is_majority(&voters, running)
+            || control.image().has_loaded() && !voters.is_empty() && !is_majority(&voters, running)
     });
     let is_full = node.partitions().get(FIRST_TOPIC, 0).is_some_and(|log| {
         let (state, reason) = log.state();
@@ -70,7 +70,7 @@ fn is_majority(voters: &[NodeId], running: &BTreeSet<NodeId>) -> bool {
 fn check(node: &TestNode, running: &BTreeSet<NodeId>) -> Result<(), String> {
     let control = &node.cluster().control;
     let me = control.node().ok_or("it is not a member of a cluster")?;
-    let has_loaded = control.has_loaded();
+    let has_loaded = control.image().has_loaded();
     let catalogue = control.catalogue();
     if !has_loaded {
         return Err(format!("node {me} has not read the catalogue"));

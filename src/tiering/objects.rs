@@ -15,7 +15,7 @@ pub(crate) async fn check_marker(
     catalogue: &Catalogue,
     setting: &'static str,
 ) -> Result<(), StoreError> {
-    let Some(id) = catalogue.store_marker() else { return Ok(()) };
+    let Some(id) = catalogue.store_marker.as_deref() else { return Ok(()) };
     let marker = ObjectStoreIdentityMarker::new(&catalogue.cluster_id, id);
     if marker.is_in(store).await? {
         Ok(())

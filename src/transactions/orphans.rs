@@ -75,13 +75,12 @@ impl LocalTransactionCoordinators {
 
     /// Returns whether a coordinator of transactions or groups has ever been recovered.
     fn has_recovered_coordinator(&self) -> bool {
-        let control = self.0.topics.control();
-        let users = control.users();
-        let recovered = &users.recoveries().partitions;
+        let catalogue = self.0.topics.control().catalogue();
+        let recovered = &catalogue.recoveries.partitions;
         if recovered.is_empty() {
             return false;
         }
-        control.catalogue().partitions().any(|(group, _, topic, _)| {
+        catalogue.partitions().any(|(group, _, topic, _)| {
             recovered.contains_key(&group.raw())
                 && matches!(topic.internal(), Some(TRANSACTIONS_SERVICE | GROUPS_SERVICE))
         })

@@ -12,7 +12,7 @@ use duramen::testing::{PATIENCE, TestNode, until_async, until_ok_async};
 use duramen_api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, KnownMember, NodeJoinRequest,
 };
-use duramen_api::leadership::Leadership;
+use duramen_api::live::LiveCluster;
 use duramen_api::partition::PartitionApi;
 use duramen_api::presence::{Presence, PresenceBoard, Present, Seen};
 use duramen_metadata::cluster::{
@@ -107,7 +107,7 @@ impl FormationHost for Directory {
 
 struct Member {
     control: Control,
-    leadership: Arc<Leadership>,
+    live: Arc<LiveCluster>,
     presence: PresenceBoard,
     acts: Arc<Acts>,
     home: Arc<Directory>,
@@ -140,12 +140,12 @@ impl Member {
         cluster: Option<(String, NodeId)>,
     ) -> Self {
         let logger = Logger::root(slog::Discard, o!());
-        let leadership = Arc::new(Leadership::default());
+        let live = Arc::new(LiveCluster::default());
         let presence = PresenceBoard::default();
         let acts = Arc::new(Acts::default());
         let clock = Arc::new(SystemClock::new());
         let control = Control::new(ControlParts {
-            leadership: Arc::clone(&leadership),
+            live: Arc::clone(&live),
             presence: presence.clone(),
             calls: Arc::new(Calls(Arc::clone(network))),
             acts: Arc::clone(&acts) as _,
@@ -173,20 +173,20 @@ impl Member {
         let formation = FormationOptions::new(me, joins, addrs, "cluster-1".into());
         let dir = Arc::clone(&home) as Arc<dyn FormationHost>;
         spawn_controller(&root, &control, dir, formation, MaintenanceOptions::default());
-        Self { control, leadership, presence, acts, home, tree: root.start() }
+        Self { control, live, presence, acts, home, tree: root.start() }
     }
 
     /// The first node of a cluster, leading its controller.
     fn founder(node: &TestNode, network: &Arc<Network>) -> Self {
         let member = Self::start(node, network, node_report(1), false, None);
         let members = Arc::new(Membership::lone(ReplicaId::FIRST));
-        member.leadership.leads_here(GroupId::CONTROLLER, Term(1), ReplicaId::FIRST, members);
+        member.live.leaders.leads_here(GroupId::CONTROLLER, Term(1), ReplicaId::FIRST, members);
         member
     }
 
     fn joiner(node: &TestNode, network: &Arc<Network>, me: NodeReport) -> Self {
         let member = Self::start(node, network, me, true, None);
-        member.leadership.learn(GroupId::CONTROLLER, Term(1), Some(ReplicaId::FIRST));
+        member.live.leaders.learn(GroupId::CONTROLLER, Term(1), Some(ReplicaId::FIRST));
         member
     }
 
@@ -256,7 +256,7 @@ fn a_lone_node_founds_a_cluster_and_finds_it_again_after_a_restart() {
         assert_eq!(after.topics, before.topics);
         assert_eq!(*member.home.planted.lock().unwrap(), [(ReplicaId::FIRST, Formation::Known)]);
         let members = Arc::new(Membership::lone(ReplicaId::FIRST));
-        member.leadership.leads_here(GroupId::CONTROLLER, Term(2), ReplicaId::FIRST, members);
+        member.live.leaders.leads_here(GroupId::CONTROLLER, Term(2), ReplicaId::FIRST, members);
         let moved = |c: &Catalogue| c.nodes[&NodeId(1)].rpc_addr == "127.0.0.1:77";
         member.catalogue_when("the new address is known", moved).await;
         member.end().await;
@@ -301,7 +301,7 @@ fn a_node_joins_gets_replicas_and_changes_the_catalogue_through_the_leader() {
         assert_eq!(replica.state, ReplicaState::Joining);
         let voters = BTreeSet::from([ReplicaId::FIRST, replica.id]);
         let members = Arc::new(Membership { voters, ..Membership::default() });
-        first.leadership.leads_here(GroupId::LOG, Term(1), ReplicaId::FIRST, members);
+        first.live.leaders.leads_here(GroupId::LOG, Term(1), ReplicaId::FIRST, members);
         second
             .catalogue_when("what the group's leader tells is known everywhere", |c| {
                 let replicas = &c.placement(GroupId::LOG).unwrap().replicas;
@@ -331,7 +331,7 @@ fn a_leaving_node_hands_over_and_is_taken_out() {
         first.change(Command::Leave { node: NodeId(2) }).await.unwrap();
         // The group's leader still reports only itself: the other replica never became a voter.
         let members = Arc::new(Membership::lone(ReplicaId::FIRST));
-        first.leadership.leads_here(GroupId::LOG, Term(1), ReplicaId::FIRST, members);
+        first.live.leaders.leads_here(GroupId::LOG, Term(1), ReplicaId::FIRST, members);
         first
             .catalogue_when("it is out", |c| c.nodes[&NodeId(2)].state == NodeState::Removed)
             .await;
@@ -402,7 +402,12 @@ fn a_member_that_is_silent_gets_nothing_new() {
         }
         // As voters of the controller, both have answered before. Only gossip tells them apart.
         let members = Membership::of([1, 2, 3].map(|node| ReplicaId::new(NodeId(node), 1)));
-        first.leadership.leads_here(GroupId::CONTROLLER, Term(1), ReplicaId::FIRST, members.into());
+        first.live.leaders.leads_here(
+            GroupId::CONTROLLER,
+            Term(1),
+            ReplicaId::FIRST,
+            members.into(),
+        );
         first.change(create("orders", 6)).await.unwrap();
         let catalogue = first.control.catalogue();
         let orders = &catalogue.topics[&TopicName::new("orders").unwrap()];
@@ -424,7 +429,12 @@ fn an_eighth_node_that_never_responded_is_no_voter_of_a_new_topic() {
             first.control.join_here(join_request(node_report(number))).await.unwrap();
         }
         let members = Membership::of((1..=7).map(|node| ReplicaId::new(NodeId(node), 1)));
-        first.leadership.leads_here(GroupId::CONTROLLER, Term(1), ReplicaId::FIRST, members.into());
+        first.live.leaders.leads_here(
+            GroupId::CONTROLLER,
+            Term(1),
+            ReplicaId::FIRST,
+            members.into(),
+        );
         first.change(create("orders", 16)).await.unwrap();
         let catalogue = first.control.catalogue();
         let orders = &catalogue.topics[&TopicName::new("orders").unwrap()];

@@ -204,7 +204,7 @@ fn retention_frees_three_full_disks_after_a_restart_of_all_nodes() {
     (1..=3).for_each(|number| cluster.crash(number));
     (1..=3).for_each(|number| cluster.restart_unsettled(number));
     cluster.until("the controller has a leader", |cluster| {
-        cluster.nodes().all(|(_, node)| node.cluster().control.has_loaded())
+        cluster.nodes().all(|(_, node)| node.cluster().control.image().has_loaded())
     });
     done(cluster.node(1), LOWER_RETENTION, "");
     until_all_are_freed(&cluster);
@@ -312,7 +312,7 @@ fn a_new_partition_does_not_wait_for_a_preferred_leader_whose_disk_is_full() {
         let disk = cluster.node(3).sim_disk();
         cluster.until("the disk is known to be full", |_| {
             disk.set_capacity(disk.used_bytes() + RESERVE / 4);
-            node.leadership.conditions().of(full).is_disk_full
+            node.live.conditions.of(full).is_disk_full
         });
         let mut nodes = vec![NodeId(1), NodeId(2), NodeId(3)];
         nodes.sort_by_key(|id| *id != full);

@@ -237,9 +237,9 @@ fn other_settings_of_a_topic_take_effect_and_its_records_stay() {
     serves(&node, "orders", 0);
     append(&node, "orders", 0, "kept");
     assert_eq!(node.partition("orders", 0).describe().durability, Durability::Fsync);
-    let settings = &mut catalogue.topics.get_mut("orders").unwrap().settings.0;
-    settings.insert("durability".into(), "os".into());
-    settings.insert("retention_age".into(), "nonsense".into());
+    let settings =
+        [("durability".into(), "os".into()), ("retention_age".into(), "nonsense".into())];
+    catalogue.topics.get_mut("orders").unwrap().settings.0.extend(settings);
     follow(&node, &catalogue);
     serves(&node, "orders", 0);
     assert_eq!(node.partition("orders", 0).describe().durability, Durability::Os);

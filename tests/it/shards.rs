@@ -310,7 +310,7 @@ fn assert_handover_while_hung(actor: &str) {
         elsewhere.iter().copied().find(|group| cluster.leader_now(*group) == Some(1))
     });
     let is_sick = |cluster: &Cluster| {
-        cluster.node(3).cluster().leadership.conditions().of(NodeId(1)).must_hand_over()
+        cluster.node(3).cluster().live.conditions.of(NodeId(1)).must_hand_over()
     };
 
     let generation = node.generation(actor);

@@ -16,7 +16,7 @@ pub(crate) async fn command(
 ) -> Result<Command, ControlError> {
     let id_now = || control.catalogue_with_restoring().topics.get(&name).map(|topic| topic.id);
     let known = id_now();
-    crate::users::read_confirmed_users(control, time).await?;
+    crate::users::confirm_catalogue(control, time).await?;
     let is_supported = control.catalogue().supports(Feature::DeleteTopicById);
     Ok(match known.or_else(id_now).filter(|_| is_supported) {
         Some(id) => Command::DeleteTopicById { name, id },

@@ -6,8 +6,7 @@ use duramen_api::control::{Answering, ControlApi, ControlError};
 use duramen_frontends::cluster::await_and_audit;
 use duramen_frontends::net::authenticator::CallerAuthorizer;
 use duramen_metadata::cluster::options::OptionChange;
-use duramen_metadata::cluster::{Outcome, QuotaChange, UserChange, Users};
-use std::sync::Arc;
+use duramen_metadata::cluster::{Outcome, QuotaChange, UserChange};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -81,17 +80,17 @@ async fn audit_and_await_change(
     };
     await_and_audit(auth, what, response, time, late).await?;
     // A timeout is not an error, because the change is already made.
-    let _ = timeout(APPLY_TIMEOUT, auth.wait_for_users(control.users().generation)).await;
+    let _ = timeout(APPLY_TIMEOUT, auth.wait_for_users(control.catalogue().users.generation)).await;
     Ok(())
 }
 
-/// Returns the users and quotas, once the controller's leader has confirmed within `time` that this node is up to date.
-pub(crate) async fn read_confirmed_users(
+/// Returns the catalogue, once the controller's leader has confirmed within `time` that this node is up to date.
+pub(crate) async fn confirm_catalogue(
     control: &dyn ControlApi,
     time: Duration,
-) -> Result<Arc<Users>, ControlError> {
+) -> Result<ConfirmedCatalogue, ControlError> {
     match ConfirmedCatalogue::read_within(control, time).await {
-        Ok(confirmed) => Ok(Arc::clone(confirmed.users())),
+        Ok(confirmed) => Ok(confirmed),
         Err(ConfirmError::Failed(error)) => Err(error),
         Err(ConfirmError::TimedOut) => {
             let message = "the controller has not confirmed that this node's metadata is \

@@ -6,8 +6,9 @@
 //! node, because node ids are not reused.
 
 use super::control::ControlApi;
+use super::image::ImageReceiver;
 use super::presence::{Presence, PresenceBoard, Seen};
-use duramen_metadata::cluster::{Catalogue, NodeState};
+use duramen_metadata::cluster::NodeState;
 use duramen_model::NodeId;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -164,7 +165,7 @@ impl Addresses {
 /// A subscription to changes of the members' addresses, created by [`Addresses::changes`].
 #[derive(Debug)]
 pub struct AddressChanges {
-    catalogue: watch::Receiver<Arc<Catalogue>>,
+    catalogue: ImageReceiver,
     presence: watch::Receiver<Arc<Presence>>,
 }
 

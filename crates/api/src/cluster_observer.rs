@@ -25,7 +25,7 @@ impl ClusterObserver<'_> {
         let members =
             self.catalogue.nodes.iter().filter(|(_, entry)| entry.state != NodeState::Removed);
         let views = members.map(|(id, entry)| (*id, self.view_of(*id, entry)));
-        views.collect::<ClusterSnapshot>().with_overrides(self.reports.overrides())
+        views.collect::<ClusterSnapshot>().with_overrides(Arc::clone(&self.catalogue.overrides))
     }
 
     fn view_of(&self, node: NodeId, entry: &Node) -> NodeView {

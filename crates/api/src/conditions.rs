@@ -6,11 +6,10 @@
 
 pub use duramen_metadata::cluster::view::{NodeImpairment, NodeSelfReportedHealth};
 
-use duramen_metadata::cluster::overrides::PlacementOverrides;
 use duramen_metadata::cluster::view::NodeStatusReport;
 use duramen_model::NodeId;
 use parking_lot::RwLock;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::watch;
@@ -30,8 +29,8 @@ pub struct NodeHealthTable {
     /// The status of each peer that has sent one since this process started.
     statuses: RwLock<BTreeMap<NodeId, Arc<NodeStatusReport>>>,
     learner_changes: watch::Sender<()>,
-    /// The overrides as this node has applied them. They change only while `unhealthy` is locked.
-    overrides: RwLock<Arc<PlacementOverrides>>,
+    /// The nodes in maintenance. The set changes only while `unhealthy` is locked.
+    maintenance: RwLock<BTreeSet<NodeId>>,
 }
 
 impl NodeHealthTable {
@@ -71,16 +70,11 @@ impl NodeHealthTable {
         self.store(&mut self.unhealthy.write(), node, condition);
     }
 
-    pub fn overrides(&self) -> Arc<PlacementOverrides> {
-        Arc::clone(&self.overrides.read())
-    }
-
-    /// Publishes the overrides, and marks the conditions of the nodes in maintenance.
-    pub fn set_overrides(&self, overrides: &PlacementOverrides) {
-        let published = Arc::new(overrides.clone());
+    /// Marks the conditions of exactly these nodes as in maintenance.
+    pub fn set_maintenance(&self, nodes: &BTreeSet<NodeId>) {
         let mut unhealthy = self.unhealthy.write();
-        let earlier = std::mem::replace(&mut *self.overrides.write(), published);
-        for node in earlier.maintenance().keys().chain(overrides.maintenance().keys()) {
+        let earlier = std::mem::replace(&mut *self.maintenance.write(), nodes.clone());
+        for node in earlier.symmetric_difference(nodes) {
             let condition =
                 NodeSelfReportedHealth::clone(unhealthy.get(node).unwrap_or(&self.healthy));
             self.store(&mut unhealthy, *node, condition);
@@ -93,7 +87,7 @@ impl NodeHealthTable {
         node: NodeId,
         mut condition: NodeSelfReportedHealth,
     ) {
-        condition.is_in_maintenance = self.overrides.read().maintenance().contains_key(&node);
+        condition.is_in_maintenance = self.maintenance.read().contains(&node);
         if condition == *self.healthy {
             unhealthy.remove(&node);
         } else {

@@ -2,7 +2,8 @@
 //! and reporting that something does not exist.
 
 use super::control::{ControlApi, ControlError};
-use duramen_metadata::cluster::{Catalogue, Users};
+use super::image::ClusterImage;
+use duramen_metadata::cluster::Catalogue;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,11 +13,7 @@ pub const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 /// A catalogue with every change that was committed before it was requested. Only a confirmation by a majority of the
 /// controller's Raft group creates one.
 #[derive(Debug, Clone)]
-pub struct ConfirmedCatalogue {
-    catalogue: Arc<Catalogue>,
-    with_restoring: Arc<Catalogue>,
-    users: Arc<Users>,
-}
+pub struct ConfirmedCatalogue(Arc<ClusterImage>);
 
 /// The reason why the catalogue was not confirmed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,11 +42,7 @@ impl ConfirmedCatalogue {
         time: Duration,
     ) -> Result<Self, ConfirmError> {
         Self::wait_within(control, time).await?;
-        Ok(Self {
-            catalogue: control.catalogue(),
-            with_restoring: control.catalogue_with_restoring(),
-            users: control.users(),
-        })
+        Ok(Self(control.image()))
     }
 
     /// Brings this node's catalogue up to date, for a caller that does not read it here.
@@ -74,12 +67,7 @@ impl ConfirmedCatalogue {
 
     /// Returns the catalogue including the topics that are being restored.
     pub fn with_restoring(&self) -> &Catalogue {
-        &self.with_restoring
-    }
-
-    /// Returns the users, quotas and options, which the confirmation also covers.
-    pub fn users(&self) -> &Arc<Users> {
-        &self.users
+        self.0.with_restoring()
     }
 }
 
@@ -87,6 +75,6 @@ impl std::ops::Deref for ConfirmedCatalogue {
     type Target = Arc<Catalogue>;
 
     fn deref(&self) -> &Self::Target {
-        &self.catalogue
+        self.0.catalogue()
     }
 }

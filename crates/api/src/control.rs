@@ -1,17 +1,17 @@
 //! The interface through which a node reads and changes the cluster's catalogue, whichever node leads the controller.
 
+use super::image::{ClusterImage, ImageChannel, ImageReceiver};
 use super::partition::PartitionStatus;
 use bytes::Bytes;
 use duramen_metadata::cluster::options::OptionChange;
 use duramen_metadata::cluster::{
-    Catalogue, Command, NodeReport, OnBehalf, Outcome, QuotaChange, Rejection, UserChange, Users,
+    Catalogue, Command, NodeReport, OnBehalf, Outcome, QuotaChange, Rejection, UserChange,
 };
 use duramen_model::{Disposition, NodeId};
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 
 /// A pending response from the controller.
 pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, ControlError>> + Send>>;
@@ -19,21 +19,20 @@ pub type Answering<T> = Pin<Box<dyn Future<Output = Result<T, ControlError>> + S
 /// Resolves once the cluster has been bootstrapped and this node's catalogue has caught up, so that it lists all topics
 /// and nodes. Never resolves if the node stops first.
 pub async fn until_complete(control: &dyn ControlApi) {
-    until_catalogue(control, |_| control.has_loaded()).await;
+    until_catalogue(control, ClusterImage::has_loaded).await;
 }
 
-/// Resolves once the catalogue satisfies `condition`, or never if the node stops first. `condition` is called whenever
-/// the catalogue changes or becomes current.
-pub async fn until_catalogue(control: &dyn ControlApi, condition: impl Fn(&Catalogue) -> bool) {
-    let mut catalogues = control.watch();
+/// Resolves once the image satisfies `condition`, or never if the node stops first.
+pub async fn until_catalogue(control: &dyn ControlApi, condition: impl Fn(&ClusterImage) -> bool) {
+    let mut images = control.watch();
     loop {
-        // Release the channel's lock first, because `condition` may read the catalogue from `control`.
-        let catalogue = catalogues.borrow_and_update().clone();
-        if condition(&catalogue) {
+        // Release the channel's lock first, because `condition` may read the image from `control`.
+        let image = images.borrow_and_update().clone();
+        if condition(&image) {
             return;
         }
-        drop(catalogue);
-        if catalogues.changed().await.is_err() {
+        drop(image);
+        if images.changed().await.is_err() {
             std::future::pending::<()>().await;
         }
     }
@@ -41,36 +40,27 @@ pub async fn until_catalogue(control: &dyn ControlApi, condition: impl Fn(&Catal
 
 /// The interface through which a node reads and changes the catalogue. Callable from any thread.
 ///
-/// The defaults of `is_current`, `confirm` and `has_applied_own_changes` suit only a catalogue that is not replicated.
+/// The defaults of `confirm` and `has_applied_own_changes` suit only a catalogue that is not replicated.
 pub trait ControlApi: Send + Sync + fmt::Debug {
-    /// The catalogue as this node has applied it, without the topics that are being restored.
-    fn catalogue(&self) -> Arc<Catalogue>;
+    /// Returns the channel in which this node's image is published.
+    fn images(&self) -> &ImageChannel;
 
-    /// Subscribes to changes of the catalogue. The receiver is also notified when the catalogue becomes current, when
-    /// the node gets its id, and when it starts or stops joining.
-    fn watch(&self) -> watch::Receiver<Arc<Catalogue>>;
+    fn image(&self) -> Arc<ClusterImage> {
+        self.images().now()
+    }
 
-    /// Returns the catalogue including the topics that are being restored, for the components that place and run
-    /// replicas.
+    fn watch(&self) -> ImageReceiver {
+        self.images().watch()
+    }
+
+    /// Returns [`ClusterImage::catalogue`], for a caller that needs nothing else of the image.
+    fn catalogue(&self) -> Arc<Catalogue> {
+        Arc::clone(self.image().catalogue())
+    }
+
+    /// Returns [`ClusterImage::with_restoring`], likewise.
     fn catalogue_with_restoring(&self) -> Arc<Catalogue> {
-        self.catalogue()
-    }
-
-    /// Subscribes to changes of the catalogue that includes the topics being restored.
-    fn watch_with_restoring(&self) -> watch::Receiver<Arc<Catalogue>> {
-        self.watch()
-    }
-
-    /// Returns whether this node's catalogue includes every change that was committed before the node started. It may
-    /// still lack any later change.
-    fn is_current(&self) -> bool {
-        true
-    }
-
-    /// Returns whether the cluster exists, and this node has caught up with its catalogue once since it started. That
-    /// stays true on an isolated node, so it is no substitute for a `ConfirmedCatalogue`.
-    fn has_loaded(&self) -> bool {
-        self.is_current() && self.catalogue().is_founded()
+        Arc::clone(self.image().with_restoring())
     }
 
     /// Resolves once this node has applied everything that was committed before the call. Sends a request to the
@@ -79,13 +69,10 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
         Box::pin(std::future::ready(Ok(())))
     }
 
-    /// Returns the status of the attempt to join a cluster, or `None` if this node is not joining.
-    fn joining(&self) -> Option<Joining> {
-        None
-    }
-
     /// Returns this node's id, or `None` until it is a member.
-    fn node(&self) -> Option<NodeId>;
+    fn node(&self) -> Option<NodeId> {
+        self.image().node
+    }
 
     /// Returns the controller's leader, as far as this node knows.
     fn leader(&self) -> Option<NodeId>;
@@ -110,19 +97,13 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
         true
     }
 
-    /// Returns this node's copy of the users. [`ControlApi::watch`] also notifies its receivers when the users change.
-    fn users(&self) -> Arc<Users> {
-        Arc::default()
-    }
-
     /// Changes a user through the controller's leader. `by` has the same meaning as in [`ControlApi::change_for`].
     fn change_users(&self, _by: Option<OnBehalf>, _change: UserChange) -> Answering<Outcome> {
         let message = "this node belongs to no cluster, and stores no users".into();
         Box::pin(std::future::ready(Err(ControlError::Invalid { message })))
     }
 
-    /// Changes a quota through the controller's leader. `by` has the same meaning as in `change_for`. The new quota can
-    /// be read with [`ControlApi::users`].
+    /// Changes a quota through the controller's leader. `by` has the same meaning as in `change_for`.
     fn change_quota(&self, _by: Option<OnBehalf>, _change: QuotaChange) -> Answering<Outcome> {
         let message = "this node belongs to no cluster, and stores no quotas".into();
         Box::pin(std::future::ready(Err(ControlError::Invalid { message })))
@@ -148,11 +129,6 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
 
     /// Records a member's report that a recovery has given this node up.
     fn mark_given_up(&self) {}
-
-    /// Returns whether a recovery has given this node up. [`ControlApi::watch`] notifies its receivers of that.
-    fn is_given_up(&self) -> bool {
-        false
-    }
 }
 
 /// A response, or a redirect to the controller's leader.

@@ -1,11 +1,6 @@
 //! The leader of each Raft group, as far as this node knows. Local replicas report on their own groups. For other
 //! groups, the node relies on reports from the nodes that lead them.
 
-use super::cluster_time::ClusterTime;
-use super::conditions::NodeHealthTable;
-use super::names::NodeNameLookup;
-use super::pacing::CopyPacer;
-use super::target_confirmations::TargetConfirmations;
 use duramen_model::{Clock, GroupId, Membership, NodeId, ReplicaId, SystemClock, Term};
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,11 +42,6 @@ pub struct Leadership {
     starved_until_ms: AtomicU64,
     /// Whether a leader has found since the last check that its entries do not reach the other nodes.
     has_undelivered_entries: AtomicBool,
-    names: NodeNameLookup,
-    conditions: NodeHealthTable,
-    target_confirmations: TargetConfirmations,
-    cluster_time: Arc<ClusterTime>,
-    copies: CopyPacer,
 }
 
 /// A permit to stand for election, which is released when dropped.
@@ -84,52 +74,18 @@ impl Default for Leadership {
 impl Leadership {
     /// Creates an empty table.
     pub fn new(clock: Arc<dyn Clock>) -> Self {
-        let (known, leaderless, elections, election_permits_in_use, starved_until_ms, names) =
-            Default::default();
-        let changes = watch::channel(0).0;
-        let conditions = NodeHealthTable::default();
         Self {
-            known,
-            leaderless,
-            elections,
+            known: Mutex::default(),
+            leaderless: Mutex::default(),
+            elections: Mutex::default(),
             unsaved_members: Mutex::default(),
-            cluster_time: Arc::new(ClusterTime::new(Arc::clone(&clock))),
             led_terms: Mutex::default(),
-            copies: CopyPacer::default(),
             clock,
-            changes,
-            election_permits_in_use,
-            starved_until_ms,
+            changes: watch::channel(0).0,
+            election_permits_in_use: Arc::default(),
+            starved_until_ms: AtomicU64::default(),
             has_undelivered_entries: AtomicBool::new(false),
-            names,
-            conditions,
-            target_confirmations: TargetConfirmations::default(),
         }
-    }
-
-    /// Returns the health that each node has reported, which determines the nodes that should lead.
-    pub fn conditions(&self) -> &NodeHealthTable {
-        &self.conditions
-    }
-
-    /// Returns the pacer for the copies that bring replicas up to date.
-    pub fn copies(&self) -> &CopyPacer {
-        &self.copies
-    }
-
-    /// Returns the time of day on which the cluster agrees.
-    pub fn cluster_time(&self) -> &Arc<ClusterTime> {
-        &self.cluster_time
-    }
-
-    /// Returns the requests of this node's leaders to confirm their target replicas.
-    pub fn target_confirmations(&self) -> &TargetConfirmations {
-        &self.target_confirmations
-    }
-
-    /// Returns the lookup that maps node ids to node names.
-    pub fn names(&self) -> &NodeNameLookup {
-        &self.names
     }
 
     /// Records whether a Raft group has a leader. If the group has just lost its leader, also records the current time.
@@ -319,13 +275,12 @@ impl Leadership {
         }
     }
 
-    /// Like [`Leadership::led_here`], but omits the groups whose membership a crash could still undo.
-    pub fn led_here_with_saved_members(&self) -> Vec<(GroupId, KnownLeader)> {
+    /// Returns the term and the members of a Raft group that this node leads, unless a crash could still undo them.
+    pub fn saved_members(&self, group: GroupId) -> Option<(Term, Arc<Membership>)> {
         let known = self.lock_leaders();
-        let unsaved = self.unsaved_members.lock();
-        let here =
-            known.iter().filter(|(group, it)| it.led_here.is_some() && !unsaved.contains(group));
-        here.map(|(group, known)| (*group, known.clone())).collect()
+        let KnownLeader { term, led_here, .. } = known.get(&group)?;
+        let members = led_here.clone().filter(|_| !self.unsaved_members.lock().contains(&group))?;
+        Some((*term, members))
     }
 
     /// Subscribes to leadership changes. The watched value is a counter that increases with each change.
@@ -381,9 +336,9 @@ mod tests {
             Arc::new(Membership::lone(me)),
             false,
         );
-        assert!(table.led_here_with_saved_members().is_empty());
+        assert!(table.saved_members(GroupId::LOG).is_none());
         table.note_members_saved(GroupId::LOG);
-        assert_eq!(table.led_here_with_saved_members().len(), 1);
+        assert_eq!(table.saved_members(GroupId::LOG).unwrap().0, Term(2));
     }
 
     #[tokio::test(start_paused = true)]

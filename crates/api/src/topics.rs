@@ -8,7 +8,7 @@ use super::partition::{LeaderHint, Partition, PartitionStatus};
 use super::wait::WaitCondition;
 use duramen_metadata::cluster::view::{ClusterSnapshot, NodeView, Reachability};
 use duramen_model::released_texts::NO_TOPIC;
-use duramen_model::{NodeId, Offset, Term};
+use duramen_model::{NodeId, Offset, Term, is_majority};
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
 use std::time::Duration;
@@ -201,7 +201,7 @@ pub trait TopicsApi: Send + Sync + 'static {
 
 /// Returns whether at most half of the nodes are reachable.
 fn is_minority(nodes: &[NodeEndpoint]) -> bool {
-    2 * nodes.iter().filter(|node| node.is_there).count() <= nodes.len()
+    !is_majority(nodes.iter().filter(|node| node.is_there).count(), nodes.len())
 }
 
 /// The result of a partition lookup.

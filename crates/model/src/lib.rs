@@ -33,7 +33,7 @@ pub use detailed_reason::DetailedReason;
 pub use feature::Feature;
 pub use identity::{GroupId, NodeId, NodeNames, NodeNotFound, ReplicaId, TopicId, find_node};
 pub use key::partition_of_key;
-pub use membership::Membership;
+pub use membership::{Membership, is_majority, majority};
 pub use peer::{
     CommitNotice, NodeHeartbeat, PeerEntry, PeerKind, PeerMessage, PeerPayload, PeerSnapshot,
 };

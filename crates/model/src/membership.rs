@@ -3,6 +3,16 @@
 use super::ReplicaId;
 use std::collections::BTreeSet;
 
+/// Returns the smallest number that is more than half of `all`.
+pub const fn majority(all: usize) -> usize {
+    all / 2 + 1
+}
+
+/// Returns whether `count` is more than half of `all`.
+pub const fn is_majority(count: usize, all: usize) -> bool {
+    count >= majority(all)
+}
+
 /// The members of a Raft group, including the previous voters during a joint consensus change.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Membership {
@@ -61,7 +71,7 @@ impl Membership {
     pub fn has_majority(&self, counts: impl Fn(ReplicaId) -> bool) -> bool {
         [&self.voters, &self.outgoing].into_iter().all(|voters| {
             let counted = voters.iter().filter(|voter| counts(**voter)).count();
-            voters.is_empty() || 2 * counted > voters.len()
+            voters.is_empty() || is_majority(counted, voters.len())
         })
     }
 

@@ -10,21 +10,21 @@ use duramen_api::cluster_observer::ClusterObserver;
 use duramen_api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, Joining, NodeJoinRequest,
 };
-use duramen_api::leadership::Leadership;
+use duramen_api::image::{ClusterImage, ImageChannel, Standing};
+use duramen_api::live::LiveCluster;
 use duramen_api::partition::{PartitionApi, PendingAck, ProduceError, ReadError};
 use duramen_api::presence::{Connections, PresenceBoard};
-use duramen_metadata::cluster::options::{ControllerRecord, OptionChange};
+use duramen_metadata::cluster::options::OptionChange;
 use duramen_metadata::cluster::planner::nodes_to_avoid;
 use duramen_metadata::cluster::view::ClusterSnapshot;
 use duramen_metadata::cluster::{
     AccessChange, Catalogue, CatalogueLogReplayer, CatalogueRecord, Command,
     ForwardedCommandResponse, NodeState, OnBehalf, Outcome, QuotaChange, Rejection, UserChange,
-    Users, controller_members,
+    controller_members,
 };
 use duramen_model::{Clock, GroupId, NodeId, Offset, Record, with_causes};
 use parking_lot::Mutex;
 use slog::{Logger, debug, warn};
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -51,8 +51,7 @@ pub struct Control(Arc<ControllerHandleState>);
 /// The dependencies of a [`Control`].
 #[derive(Debug)]
 pub struct ControlParts {
-    /// The known leaders of all Raft groups.
-    pub leadership: Arc<Leadership>,
+    pub live: Arc<LiveCluster>,
     /// The liveness of the nodes according to gossip.
     pub presence: PresenceBoard,
     /// The client for calls to other nodes.
@@ -68,30 +67,29 @@ struct ControllerHandleState {
     parts: ControlParts,
     /// The reference is weak, because the replicators hold the controller.
     connections: OnceLock<Weak<dyn Connections>>,
-    /// This node's id and its replica of the controller's Raft group, once the replica exists.
-    replica: watch::Sender<Option<(NodeId, PartitionHandle)>>,
-    /// The catalogue including the topics that are being restored. Clients see `catalogue`, which omits them.
-    with_restoring: watch::Sender<Arc<Catalogue>>,
-    catalogue: watch::Sender<Arc<Catalogue>>,
-    users: Mutex<Arc<Users>>,
+    /// This node's replica of the controller's Raft group, once it exists.
+    replica: watch::Sender<Option<PartitionHandle>>,
+    /// What is not part of the image. The lock is held while an image is published.
+    progress: Mutex<StartupProgress>,
     /// The offset after the last record of the controller's log that was applied to the catalogue.
     applied: watch::Sender<Offset>,
     /// The offset after the last change that resolved before this node had applied it.
     unapplied_change_end: AtomicU64,
     outcomes: Mutex<BTreeMap<Offset, CommandApplyResult>>,
-    /// Whether this node has applied all catalogue changes that were committed before the node started.
-    is_current: AtomicBool,
-    /// Whether another node has reported that this node was removed from the cluster.
-    is_removed: AtomicBool,
-    /// Whether another node has reported that a recovery has given this node up.
-    is_given_up: AtomicBool,
     /// Whether the file system of the data directory ignores the case of names.
     disk_ignores_case: AtomicBool,
     /// The reason why this node stopped applying the controller's log, or `None` if it has not stopped.
     halt_reason: Mutex<Option<String>>,
     in_flight_permits: Semaphore,
     confirmations: CatalogueFreshnessChecker,
-    join_state: Mutex<Option<Joining>>,
+}
+
+#[derive(Default)]
+struct StartupProgress {
+    /// Whether this node has applied all records that were committed before it started, even if there were none.
+    has_caught_up: bool,
+    /// Whether another node has reported that this node was removed from the cluster.
+    is_removed: bool,
 }
 
 impl fmt::Debug for Control {
@@ -112,34 +110,50 @@ impl Control {
             parts,
             connections: OnceLock::new(),
             replica: watch::channel(None).0,
-            with_restoring: watch::channel(Arc::default()).0,
-            catalogue: watch::channel(Arc::default()).0,
-            users: Mutex::default(),
+            progress: Mutex::default(),
             applied: watch::channel(Offset(0)).0,
             unapplied_change_end: AtomicU64::default(),
             outcomes: Mutex::default(),
-            is_current: AtomicBool::default(),
-            is_removed: AtomicBool::new(false),
-            is_given_up: AtomicBool::new(false),
             disk_ignores_case: AtomicBool::new(false),
             halt_reason: Mutex::default(),
             in_flight_permits: Semaphore::new(IN_FLIGHT_MAX),
             confirmations: CatalogueFreshnessChecker::default(),
-            join_state: Mutex::default(),
         }))
     }
 
     /// Sets the node's id and its replica of the controller's Raft group.
     pub fn open(&self, node: NodeId, group: PartitionHandle) {
-        self.0.replica.send_replace(Some((node, group)));
-        self.0.catalogue.send_modify(|_| {});
+        self.0.replica.send_replace(Some(group));
+        self.update_image(|image, _| image.node = Some(node));
     }
 
     /// Sets the state of the attempt to join a cluster; `None` if there is none.
     pub(super) fn set_join_state(&self, joining: Option<Joining>) {
-        let is_joining = joining.is_some();
-        let was_joining = std::mem::replace(&mut *self.0.join_state.lock(), joining).is_some();
-        self.0.catalogue.send_if_modified(|_| is_joining != was_joining);
+        self.update_image(|image, _| {
+            image.standing = joining.map_or(Standing::Loading, Standing::Joining)
+        });
+    }
+
+    /// Changes the image, derives what follows from the change, and publishes the result.
+    fn update_image(&self, change: impl FnOnce(&mut ClusterImage, &mut StartupProgress)) {
+        let live = &self.0.parts.live;
+        let mut progress = self.0.progress.lock();
+        let mut image = ClusterImage::clone(&live.image.now());
+        change(&mut image, &mut progress);
+        if progress.has_caught_up && image.is_founded() {
+            image.standing = Standing::Loaded;
+        }
+        let is_member = |me: &NodeId| image.node_state(*me) != NodeState::Removed;
+        if let Some(me) = image.node.filter(|me| progress.is_removed && is_member(me)) {
+            let mut catalogue = Catalogue::clone(image.with_restoring());
+            catalogue.nodes.entry(me).and_modify(|node| node.state = NodeState::Removed);
+            image.set_catalogue(Arc::new(catalogue));
+        }
+        // Subscribers must find these in effect.
+        live.time.follow(&image, image.node, progress.has_caught_up);
+        live.copies.limiter().set_rate(image.copy_bytes_per_second);
+        live.conditions.set_maintenance(&image.overrides.maintenance().keys().copied().collect());
+        live.image.update(|published| *published = image);
     }
 
     /// Waits until this node has applied all catalogue changes that were committed before the call. It requests the
@@ -152,10 +166,7 @@ impl Control {
             let before = replica_state();
             match self.try_catch_up().await {
                 Ok(()) => {
-                    self.0.is_current.store(true, Ordering::Release);
-                    self.update_cluster_time(&self.catalogue());
-                    self.0.with_restoring.send_modify(|_| {});
-                    self.0.catalogue.send_modify(|_| {});
+                    self.update_image(|_, progress| progress.has_caught_up = true);
                     break;
                 }
                 Err(ControlError::Unavailable { .. }) => {
@@ -185,12 +196,12 @@ impl Control {
         // The channel stays open, because `self` holds the sender.
         let known = replica.wait_for(Option::is_some).await;
         let known = known.ok().and_then(|known| known.clone());
-        known.expect("the wait returns only once the replica is set").1
+        known.expect("the wait returns only once the replica is set")
     }
 
     /// Whether another node has reported that this node was removed from the cluster.
     pub(super) fn is_removed(&self) -> bool {
-        self.0.is_removed.load(Ordering::Acquire)
+        self.0.progress.lock().is_removed
     }
 
     pub(crate) fn set_disk_ignores_case(&self, ignores_case: bool) {
@@ -203,7 +214,7 @@ impl Control {
 
     /// Whether this node is the controller's leader.
     pub fn leads(&self) -> bool {
-        let known = self.0.parts.leadership.of(GroupId::CONTROLLER);
+        let known = self.0.parts.live.leaders.of(GroupId::CONTROLLER);
         known.is_some_and(|known| known.led_here.is_some())
     }
 
@@ -231,62 +242,10 @@ impl Control {
             return;
         }
         if let Some(catalogue) = catalogue {
-            self.update_cluster_time(&catalogue);
-            let has_other_users = self.users().generation != replay.users().generation;
-            if has_other_users {
-                let copy_rate = replay.users().options().copy_bytes_per_second;
-                self.0.parts.leadership.copies().limiter().set_rate(copy_rate);
-                let overrides = &replay.users().options().overrides;
-                self.0.parts.leadership.conditions().set_overrides(overrides);
-                *self.0.users.lock() = Arc::new(replay.users().clone());
-            }
-            self.update_catalogue(has_other_users, |known| {
-                match self.with_own_removal(&catalogue) {
-                    Cow::Borrowed(new) => {
-                        (!std::ptr::eq(new, known)).then(|| Arc::clone(&catalogue))
-                    }
-                    Cow::Owned(new) => (new != *known).then(|| Arc::new(new)),
-                }
-            });
+            self.update_image(|image, _| image.set_catalogue(catalogue));
         }
         *self.0.halt_reason.lock() = None;
         self.0.applied.send_replace(replay.next());
-    }
-
-    fn update_cluster_time(&self, catalogue: &Catalogue) {
-        self.0.parts.leadership.cluster_time().follow(catalogue, self.node(), self.is_current());
-    }
-
-    /// Calls `change` with the current catalogue, and publishes the new catalogue if it returns one.
-    fn update_catalogue(
-        &self,
-        has_other_users: bool,
-        change: impl FnOnce(&Catalogue) -> Option<Arc<Catalogue>>,
-    ) {
-        let is_news = self
-            .0
-            .with_restoring
-            .send_if_modified(|known| change(known).map(|new| *known = new).is_some());
-        self.0.catalogue.send_if_modified(|known| {
-            if is_news {
-                let all = self.catalogue_with_restoring();
-                *known = all.without_restoring().map_or(all, Arc::new);
-            }
-            is_news || has_other_users
-        });
-    }
-
-    /// Returns the catalogue, with this node marked as removed if a member has reported its removal.
-    fn with_own_removal<'a>(&self, catalogue: &'a Catalogue) -> Cow<'a, Catalogue> {
-        let mut updated = Cow::Borrowed(catalogue);
-        if self.is_removed()
-            && let Some(me) = self.node()
-            && catalogue.nodes.get(&me).is_some_and(|node| node.state != NodeState::Removed)
-            && let Some(node) = updated.to_mut().nodes.get_mut(&me)
-        {
-            node.state = NodeState::Removed;
-        }
-        updated
     }
 
     /// Records why this node has stopped applying the controller's log.
@@ -302,7 +261,7 @@ impl Control {
     /// Proposes a record with a snapshot of the whole catalogue, without waiting for the result. The snapshot is valid
     /// only at the offset for which it was made. If it is lost or lands at another offset, a new one is proposed later.
     pub(super) fn propose_snapshot(&self, record: Bytes) {
-        let Some((_, handle)) = self.0.replica.borrow().clone() else { return };
+        let Some(handle) = self.0.replica.borrow().clone() else { return };
         let bytes = record.len();
         let record = Record::of_value(record, self.0.parts.clock.wall());
         match handle.propose_compressed(&record) {
@@ -320,7 +279,7 @@ impl Control {
     }
 
     fn propose(&self, records: Vec<Bytes>) -> Result<PendingAck, ControlError> {
-        let Some((_, handle)) = self.0.replica.borrow().clone() else {
+        let Some(handle) = self.0.replica.borrow().clone() else {
             return Err(unavailable("this node has no replica of the controller's group yet"));
         };
         let now = self.0.parts.clock.wall();
@@ -391,7 +350,7 @@ impl Control {
             me: self.node(),
             gossip: self.0.parts.presence.now(),
             connections: connections.as_deref(),
-            reports: self.0.parts.leadership.conditions(),
+            reports: &self.0.parts.live.conditions,
         };
         observer.snapshot()
     }
@@ -402,7 +361,7 @@ impl Control {
     ///
     /// A new leader does not know what the learners have stored, so it lists each of them until that learner responds.
     fn never_replicated_nodes(&self) -> Vec<NodeId> {
-        let known = self.0.parts.leadership.of(GroupId::CONTROLLER);
+        let known = self.0.parts.live.leaders.of(GroupId::CONTROLLER);
         let Some(members) = known.and_then(|known| known.led_here) else { return Vec::new() };
         let progress = self.status().map(|status| status.replicas).unwrap_or_default();
         let storing = progress
@@ -465,73 +424,45 @@ fn not_proposed(error: ProduceError) -> ControlError {
 }
 
 impl ControlApi for Control {
-    fn catalogue(&self) -> Arc<Catalogue> {
-        self.0.catalogue.borrow().clone()
-    }
-
-    fn watch(&self) -> watch::Receiver<Arc<Catalogue>> {
-        self.0.catalogue.subscribe()
-    }
-
-    fn catalogue_with_restoring(&self) -> Arc<Catalogue> {
-        self.0.with_restoring.borrow().clone()
-    }
-
-    fn watch_with_restoring(&self) -> watch::Receiver<Arc<Catalogue>> {
-        self.0.with_restoring.subscribe()
-    }
-
-    fn node(&self) -> Option<NodeId> {
-        self.0.replica.borrow().as_ref().map(|(node, _)| *node)
-    }
-
-    fn joining(&self) -> Option<Joining> {
-        self.0.join_state.lock().clone()
-    }
-
-    fn is_current(&self) -> bool {
-        self.0.is_current.load(Ordering::Acquire)
+    fn images(&self) -> &ImageChannel {
+        &self.0.parts.live.image
     }
 
     fn leader(&self) -> Option<NodeId> {
-        let known = self.0.parts.leadership.of(GroupId::CONTROLLER);
+        let known = self.0.parts.live.leaders.of(GroupId::CONTROLLER);
         known.and_then(|known| known.leader).map(|leader| leader.node())
     }
 
     fn status(&self) -> Option<duramen_api::partition::PartitionStatus> {
-        self.0.replica.borrow().as_ref().map(|(_, group)| group.describe())
+        self.0.replica.borrow().as_ref().map(PartitionHandle::describe)
     }
 
     fn change_for(&self, by: Option<OnBehalf>, command: Command) -> Answering<Outcome> {
         let control = self.clone();
         let record = CatalogueRecord::Command { command, absent: Vec::new(), by };
-        Box::pin(async move { control.change_anywhere(record.into()).await })
+        Box::pin(async move { control.change_anywhere(record).await })
     }
 
     fn has_applied_own_changes(&self) -> bool {
         self.0.applied.borrow().0 >= self.0.unapplied_change_end.load(Ordering::Relaxed)
     }
 
-    fn users(&self) -> Arc<Users> {
-        self.0.users.lock().clone()
-    }
-
     fn change_users(&self, by: Option<OnBehalf>, change: UserChange) -> Answering<Outcome> {
         let control = self.clone();
-        Box::pin(async move {
-            control.change_anywhere(CatalogueRecord::Users { change, by }.into()).await
-        })
+        Box::pin(
+            async move { control.change_anywhere(CatalogueRecord::Users { change, by }).await },
+        )
     }
 
     fn change_quota(&self, by: Option<OnBehalf>, change: QuotaChange) -> Answering<Outcome> {
         let control = self.clone();
         let record = CatalogueRecord::Quota { change, by };
-        Box::pin(async move { control.change_anywhere(record.into()).await })
+        Box::pin(async move { control.change_anywhere(record).await })
     }
 
     fn change_option(&self, by: Option<OnBehalf>, change: OptionChange) -> Answering<Outcome> {
         let control = self.clone();
-        let record = ControllerRecord::Options { change, by };
+        let record = CatalogueRecord::Options { change, by };
         Box::pin(async move { control.change_anywhere(record).await })
     }
 
@@ -551,20 +482,10 @@ impl ControlApi for Control {
     }
 
     fn mark_given_up(&self) {
-        self.0.is_given_up.store(true, Ordering::Release);
-        self.0.catalogue.send_modify(|_| {});
-    }
-
-    fn is_given_up(&self) -> bool {
-        self.0.is_given_up.load(Ordering::Acquire)
-            || self.node().is_some_and(|me| self.users().recoveries().lost.contains_key(&me))
+        self.update_image(|image, _| image.is_reported_lost = true);
     }
 
     fn told_of_removal(&self) {
-        self.0.is_removed.store(true, Ordering::Release);
-        self.update_catalogue(false, |known| match self.with_own_removal(known) {
-            Cow::Borrowed(_) => None,
-            Cow::Owned(updated) => Some(Arc::new(updated)),
-        });
+        self.update_image(|_, progress| progress.is_removed = true);
     }
 }

@@ -92,7 +92,7 @@ fn propose_snapshot_if_due(control: &Control, replay: &CatalogueLogReplayer) -> 
     true
 }
 
-/// Returns the number of partitions and ACLs, which determines the cost of copying the catalogue.
+/// Returns the number of partitions and ACLs, which bounds the cost of a snapshot or of one command.
 fn item_count(replay: &CatalogueLogReplayer) -> usize {
     replay.catalogue().map_or(0, |it| it.partition_count() + it.access.policy.count())
 }
@@ -158,7 +158,7 @@ fn apply_records(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use duramen_metadata::cluster::{CatalogueRecord, Users};
+    use duramen_metadata::cluster::CatalogueRecord;
     use duramen_model::Timestamp;
     use std::sync::mpsc;
 
@@ -183,10 +183,10 @@ mod tests {
     fn a_large_access_policy_is_neither_loaded_nor_copied_on_the_control_thread() {
         let member = |number: u32| serde_json::json!({"subject": format!("user-{number}"), "role": "role:reader"});
         let mut catalogue = Catalogue::default();
-        catalogue.access.policy.members =
+        Arc::make_mut(&mut catalogue.access).policy.members =
             serde_json::from_value((0..1_000).map(member).collect()).unwrap();
         let at = Offset(5);
-        let snapshot = CatalogueRecord::Snapshot { catalogue, users: Users::default(), at };
+        let snapshot = CatalogueRecord::Snapshot { catalogue, at };
         let record = Record::of_value(snapshot.encode(), Timestamp(0));
         let loaded = apply_on_other_thread(CatalogueLogReplayer::from(at), vec![(at, record)]);
         let copied = apply_on_other_thread(loaded, Vec::new());

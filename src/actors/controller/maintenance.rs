@@ -9,7 +9,7 @@ use duramen_api::control::{ControlApi, ControlError};
 use duramen_metadata::cluster::planner::{ControllerTargets, PlannerInputs};
 use duramen_metadata::cluster::{
     BalanceParameters, Balancer, Catalogue, ClusterBalancingMode, Command, GroupReport, Placement,
-    Replica, ReplicaState,
+    ReplicaState,
 };
 use duramen_model::{Clock, GroupId, NodeId, PREVIOUS_PROTOCOL, Term};
 use slog::{Logger, debug, info, warn};
@@ -76,11 +76,10 @@ pub(super) async fn run(
 
 /// Resolves once another round is needed. Changes count from this call on, so none is missed during a round.
 fn next_change(control: &Control) -> impl Future<Output = ()> {
-    let mut leaders = control.parts().leadership.changes();
+    let mut leaders = control.parts().live.leaders.changes();
     let mut presence = control.parts().presence.watch();
-    // This receiver also signals changes of the overrides, and of the topics that are being restored.
     let mut catalogue = control.watch();
-    let mut learners = control.parts().leadership.conditions().watch_caught_up_learners();
+    let mut learners = control.parts().live.conditions.watch_caught_up_learners();
     async move {
         tokio::select! {
             _ = leaders.changed() => {}
@@ -281,13 +280,12 @@ impl ClusterMaintenanceTask {
                 given_up.insert(id);
             }
         }
-        let users = self.control.users();
-        given_up.retain(|node| users.recoveries().partition_needing(catalogue, *node).is_none());
+        given_up.retain(|node| catalogue.recoveries.partition_needing(catalogue, *node).is_none());
         PlannerInputs { snapshot, doubtful, given_up }
     }
 
     fn controller_term(&self) -> Option<Term> {
-        self.control.parts().leadership.of(GroupId::CONTROLLER).map(|known| known.term)
+        self.control.parts().live.leaders.of(GroupId::CONTROLLER).map(|known| known.term)
     }
 
     /// Catches up with the catalogue once per term, and returns it if that has succeeded. Until then, a new leader
@@ -317,7 +315,8 @@ impl ClusterMaintenanceTask {
     async fn report(&self, catalogue: &Arc<Catalogue>) {
         let control = self.control.clone();
         let catalogue = Arc::clone(catalogue);
-        let partitions = catalogue.partition_count();
+        let partitions =
+            if catalogue.topics.has_moving_replicas() { catalogue.partition_count() } else { 0 };
         let groups =
             blocking_if_large(partitions, move || changed_group_reports(&control, &catalogue))
                 .await;
@@ -329,7 +328,7 @@ impl ClusterMaintenanceTask {
     /// Gives up if this node becomes the controller's leader, because planning must not wait for a call to a dead
     /// predecessor. The next round repeats the report.
     async fn send_report(&self, groups: Vec<GroupReport>) {
-        let mut leaders = self.control.parts().leadership.changes();
+        let mut leaders = self.control.parts().live.leaders.changes();
         let was_leader = self.control.leads();
         let elected = async { while leaders.changed().await.is_ok() && !self.control.leads() {} };
         let outcome = tokio::select! {
@@ -373,15 +372,19 @@ impl EmptyPlan {
 /// Returns the reports of the Raft groups that this node leads, as far as they would change the catalogue.
 fn changed_group_reports(control: &Control, catalogue: &Catalogue) -> Vec<GroupReport> {
     // A removed replica is deleted as soon as this report is applied, so no crash may bring back the old members.
-    let led = control.parts().leadership.led_here_with_saved_members();
-    // Walk the catalogue once, and binary-search `led`, which is sorted by group id. Searching the catalogue for
-    // each Raft group instead would take quadratic time.
-    let partitions = catalogue.partitions().map(|(group, .., known)| (group, Some(known)));
-    let all = std::iter::once((GroupId::CONTROLLER, None)).chain(partitions);
-    let news = all.filter_map(|(group, placement)| {
-        let (_, known) = &led[led.binary_search_by_key(&group, |(group, _)| *group).ok()?];
-        changed_group_report(catalogue, group, placement, known.term, known.led_here.as_deref()?)
+    let leaders = &control.parts().live.leaders;
+    // A report changes the placement only of a partition that a replica is joining or leaving.
+    let partitions = catalogue.topics.has_moving_replicas().then(|| catalogue.partitions());
+    let moving = partitions.into_iter().flatten().filter(|(.., placement)| {
+        placement.replicas.iter().any(|replica| replica.state != ReplicaState::Member)
     });
+    let moving = moving.map(|(group, .., placement)| (group, Some(placement)));
+    let news = std::iter::once((GroupId::CONTROLLER, None)).chain(moving).filter_map(
+        |(group, placement)| {
+            let (term, members) = leaders.saved_members(group)?;
+            changed_group_report(catalogue, group, placement, term, &members)
+        },
+    );
     news.take(REPORTS_MAX).collect()
 }
 
@@ -397,11 +400,6 @@ fn changed_group_report(
     // Report nothing during joint consensus, while the Raft group still needs a majority of its old voters. Showing the
     // new voters as members now would overstate the failures that the group can survive.
     if members.is_joint() {
-        return None;
-    }
-    // Skip the report if no replica is joining or leaving the Raft group, because it would change nothing.
-    let is_member = |replica: &Replica| replica.state == ReplicaState::Member;
-    if placement.is_some_and(|known| known.replicas.iter().all(is_member)) {
         return None;
     }
     let voters: Vec<_> = members.voters.iter().copied().collect();
@@ -422,6 +420,7 @@ mod tests {
     use bytes::Bytes;
     use duramen_api::control::{Answered, Answering, Joined, NodeJoinRequest};
     use duramen_api::presence::PresenceBoard;
+    use duramen_metadata::cluster::Replica;
     use duramen_metadata::cluster::view::{NodeStatusReport, ReplicaStatus};
     use duramen_metadata::cluster::{CatalogueLogReplayer, CatalogueRecord, NodeReport};
     use duramen_model::{Offset, ReplicaId, SystemClock};
@@ -499,7 +498,7 @@ mod tests {
         let logger = Logger::root(slog::Discard, slog::o!());
         // This handle has no replica of the controller's log, so it never catches up.
         let control = Control::new(ControlParts {
-            leadership: Arc::default(),
+            live: Arc::default(),
             presence: PresenceBoard::default(),
             calls: Arc::new(NoCalls),
             acts,
@@ -514,7 +513,7 @@ mod tests {
     fn elect(control: &Control) {
         let me = ReplicaId::FIRST;
         let members = Arc::new(Membership::lone(me));
-        control.parts().leadership.leads_here(GroupId::CONTROLLER, Term(3), me, members);
+        control.parts().live.leaders.leads_here(GroupId::CONTROLLER, Term(3), me, members);
     }
 
     #[tokio::test(start_paused = true)]
@@ -530,7 +529,7 @@ mod tests {
     async fn a_caught_up_learner_wakes_the_leader_but_a_new_size_does_not() {
         let control = maintenance_of_founder().control;
         elect(&control);
-        let reports = control.parts().leadership.conditions();
+        let reports = &control.parts().live.conditions;
         let learner = ReplicaId::new(NodeId(4), 4);
         for (bytes, caught_up_learners, wakes) in
             [(1, vec![], false), (1, vec![learner], true), (2, vec![learner], false)]

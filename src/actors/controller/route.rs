@@ -8,7 +8,6 @@ use duramen_api::control::{
     Answered, ControlApi, ControlError, Joined, KnownMember, NodeJoinRequest,
 };
 use duramen_client::wire::notes::two_replicas_warning;
-use duramen_metadata::cluster::options::ControllerRecord;
 use duramen_metadata::cluster::{
     CLUSTER_NODES_MAX, CatalogueRecord, Command, ForwardedCommandResponse, NodeState, Outcome,
     Rejection, RejectionKind,
@@ -40,10 +39,10 @@ fn replication_set_by(record: &CatalogueRecord) -> Option<(&str, u32)> {
 impl Control {
     pub(super) async fn change_anywhere(
         &self,
-        record: ControllerRecord,
+        record: CatalogueRecord,
     ) -> Result<Outcome, ControlError> {
         let _permit = self.admit()?;
-        let mut leaders = self.parts().leadership.changes();
+        let mut leaders = self.parts().live.leaders.changes();
         let mut left = CHANGE_TIMEOUT;
         let started_at = self.parts().clock.monotonic();
         let mut reason = "the controller has no known leader".to_owned();
@@ -56,9 +55,7 @@ impl Control {
                     return Err(rejection.into());
                 }
                 Ok(Ok(response)) => {
-                    if let ControllerRecord::Catalogue(record) = &record {
-                        self.log_warnings(record);
-                    }
+                    self.log_warnings(&record);
                     let end = response.offset.next();
                     if !self.wait_until_applied(end).await {
                         self.record_unapplied_change(end);
@@ -101,7 +98,7 @@ impl Control {
     /// Waits until this node has applied the controller's records before `end`. Returns `false` on timeout. Also
     /// returns `false` as soon as this node's disk stalls, because no records can be applied during a stall.
     async fn wait_until_applied(&self, end: Offset) -> bool {
-        let mut condition = self.parts().leadership.conditions().watch_own();
+        let mut condition = self.parts().live.conditions.watch_own();
         let stalled = async {
             // The wait never fails, because `self` keeps the sender alive.
             let _ = condition.wait_for(|condition| condition.is_disk_stalled).await;
@@ -116,15 +113,10 @@ impl Control {
     /// Makes one attempt to change the catalogue through the controller's leader, which may be this node.
     async fn change_once(
         &self,
-        record: ControllerRecord,
+        record: CatalogueRecord,
     ) -> Result<ForwardedCommandResponse, ControlError> {
-        let founds = matches!(
-            record,
-            ControllerRecord::Catalogue(CatalogueRecord::Command {
-                command: Command::Found { .. },
-                ..
-            })
-        );
+        let founds =
+            matches!(record, CatalogueRecord::Command { command: Command::Found { .. }, .. });
         if !self.catalogue().is_founded() && !founds {
             return Err(unavailable("this node does not know its cluster's catalogue yet"));
         }
@@ -139,13 +131,11 @@ impl Control {
         // Check the protocol on this node too. A leader with an older release does not know the newer kinds of record,
         // and could not return a useful error.
         let acls = match &record {
-            ControllerRecord::Catalogue(CatalogueRecord::Command { command, .. }) => {
-                acl_count(command)
-            }
+            CatalogueRecord::Command { command, .. } => acl_count(command),
             _ => 0,
         };
         let control = self.clone();
-        let record = blocking_if_large(acls, move || control.encode_checked(record)).await?;
+        let record = blocking_if_large(acls, move || control.encode_checked(&record)).await?;
         for _ in 0..HOPS_MAX {
             let calls = &self.parts().calls;
             match calls.change(addr, cluster_id.clone(), me, record.clone()).await? {
@@ -166,23 +156,16 @@ impl Control {
     }
 
     /// Encodes a change, if the cluster protocol supports it.
-    fn encode_checked(&self, record: ControllerRecord) -> Result<Bytes, ControlError> {
+    fn encode_checked(&self, record: &CatalogueRecord) -> Result<Bytes, ControlError> {
         let catalogue = self.catalogue();
-        match record {
-            ControllerRecord::Catalogue(CatalogueRecord::Command { command, by, .. }) => {
-                self.check_case_conflict(&command)?;
-                catalogue.check_copies_min(&command)?;
-                if matches!(command, Command::Access(_)) {
-                    catalogue.check_protocol(&command)?;
-                }
-                let record = CatalogueRecord::Command { command, absent: Vec::new(), by };
-                return Ok(record.encode());
-            }
-            ControllerRecord::Catalogue(CatalogueRecord::Quota { .. }) => {
-                catalogue.check_stores_quotas()?
-            }
-            ControllerRecord::Catalogue(_) => catalogue.check_stores_users()?,
-            ControllerRecord::Options { ref change, .. } => change.check_protocol(&catalogue)?,
+        if let CatalogueRecord::Command { command, .. } = record {
+            self.check_case_conflict(command)?;
+            catalogue.check_copies_min(command)?;
+        }
+        // This node's protocol may be stale, so only the leader judges a command that every release can decode.
+        if !matches!(record, CatalogueRecord::Command { command, .. } if !matches!(command, Command::Access(_)))
+        {
+            catalogue.check_readable(record)?;
         }
         Ok(record.encode())
     }
@@ -190,14 +173,14 @@ impl Control {
     /// Makes one attempt to change the catalogue locally, when this node is the controller's leader.
     async fn change_here_once(
         &self,
-        record: ControllerRecord,
+        record: CatalogueRecord,
     ) -> Result<ForwardedCommandResponse, ControlError> {
         let responses = match record {
-            ControllerRecord::Catalogue(CatalogueRecord::Command { command, by, .. }) => {
+            CatalogueRecord::Command { command, by, .. } => {
                 self.change_all(by, vec![command]).await?
             }
-            ControllerRecord::Catalogue(CatalogueRecord::Snapshot { .. }) => Vec::new(),
-            other => self.commit(vec![self.encode_checked(other)?]).await?,
+            CatalogueRecord::Snapshot { .. } => Vec::new(),
+            other => self.commit(vec![self.encode_checked(&other)?]).await?,
         };
         responses.into_iter().next().ok_or_else(|| unavailable("nothing was proposed"))
     }
@@ -223,9 +206,9 @@ impl Control {
     ) -> Result<Answered<Bytes>, ControlError> {
         let invalid = |message: String| ControlError::Invalid { message };
         let items = command.len() / ITEM_BYTES;
-        let decoded = blocking_if_large(items, move || ControllerRecord::decode(&command)).await;
+        let decoded = blocking_if_large(items, move || CatalogueRecord::decode(&command)).await;
         let record = match decoded {
-            Ok(ControllerRecord::Catalogue(CatalogueRecord::Snapshot { .. })) => {
+            Ok(CatalogueRecord::Snapshot { .. }) => {
                 return Err(invalid("a command is expected, not a snapshot".into()));
             }
             Ok(record) => record,

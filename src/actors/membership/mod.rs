@@ -23,9 +23,10 @@ mod tests;
 
 use actix::prelude::*;
 use discovery::DiscoveredNode;
+use duramen_api::image::ImageReceiver;
 use duramen_api::presence::{PresenceBoard, Seen};
 use duramen_client::wire::dial::{FallbackAddresses, FallbackRoute};
-use duramen_metadata::cluster::{Catalogue, NodeState};
+use duramen_metadata::cluster::NodeState;
 use duramen_supervision::{ActorEnv, Backoff, ChildSpec, Restart, mail, receives};
 use gate::GossipFilter;
 pub use gossip::GossipIntervals;
@@ -38,7 +39,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::sync::watch;
 
 /// The delay before gossip starts, so that it does not slow down the first client requests after node startup.
 const START_DELAY: Duration = Duration::from_millis(20);
@@ -89,7 +89,7 @@ pub struct MembershipActor {
     options: Arc<MembershipOptions>,
     me: LocalNodeInfo,
     board: PresenceBoard,
-    catalogue: watch::Receiver<Arc<Catalogue>>,
+    catalogue: ImageReceiver,
     gossip: Option<Arc<RunningGossipInstance>>,
     /// The latest gossip metadata of this node.
     own_meta: GossipMetadata,
@@ -135,7 +135,7 @@ impl MembershipActor {
         options: Arc<MembershipOptions>,
         me: LocalNodeInfo,
         board: PresenceBoard,
-        catalogue: watch::Receiver<Arc<Catalogue>>,
+        catalogue: ImageReceiver,
     ) -> Self {
         panics::install_counting_hook();
         let own_meta = GossipMetadata {

@@ -5,8 +5,9 @@
 mod skip;
 
 use super::*;
+use duramen_api::image::ImageChannel;
 use duramen_api::presence::presence_checksum;
-use duramen_metadata::cluster::Node;
+use duramen_metadata::cluster::{Catalogue, Node};
 use duramen_model::{Clock, NodeId, SystemClock, Timestamp};
 use duramen_observe::{Hub, HubLimits};
 use duramen_supervision::{
@@ -105,7 +106,7 @@ fn node(uuid: &str, gossip_addr: String) -> Node {
 struct RunningGossipNode {
     uuid: &'static str,
     board: PresenceBoard,
-    catalogue: watch::Sender<Arc<Catalogue>>,
+    catalogue: ImageChannel,
     lines: LoggedMessages,
     /// The stop signal. Sending on it makes the node announce its departure, and dropping it stops the node silently.
     end: Option<oneshot::Sender<()>>,
@@ -115,7 +116,8 @@ struct RunningGossipNode {
 fn start(plan: GossipNodeSpec) -> RunningGossipNode {
     let board = PresenceBoard::default();
     let lines = LoggedMessages::default();
-    let (catalogue, watched) = watch::channel(Arc::default());
+    let catalogue = ImageChannel::default();
+    let watched = catalogue.watch();
     let (end, ended) = oneshot::channel();
     let board_inside = board.clone();
     let lines_inside = lines.clone();
@@ -233,14 +235,14 @@ async fn a_member_without_its_catalogue_is_found_by_what_its_directory_says_of_i
     let known = Some(("c0ffee".to_owned(), NodeId(7)));
     let member = start(GossipNodeSpec { known, ..plan("b", &[other.addr().await]) });
     let beginning = Catalogue { cluster_id: "c0ffee".into(), ..Catalogue::default() };
-    member.catalogue.send_replace(Arc::new(beginning));
+    member.catalogue.update(|image| image.set_catalogue(Arc::new(beginning)));
     let listed = || other.board.now().get("b").map(|b| (b.cluster_id.clone(), b.node));
     until("it is found", || listed() == Some(("c0ffee".into(), Some(NodeId(7))))).await;
     // The membership in the catalogue takes precedence over the one saved in the data directory.
     let removed = Node { state: NodeState::Removed, ..node("b", String::new()) };
     let nodes = [(NodeId(7), removed)].into_iter().collect();
     let founded = Catalogue { cluster_id: "c0ffee".into(), nodes, ..Catalogue::default() };
-    member.catalogue.send_replace(Arc::new(founded));
+    member.catalogue.update(|image| image.set_catalogue(Arc::new(founded)));
     until("it is no member", || listed() == Some((String::new(), None))).await;
     member.kill();
     other.kill();
@@ -314,8 +316,8 @@ async fn a_member_of_the_catalogue_is_looked_for_and_reports_its_number() {
         ..Catalogue::default()
     };
     assert_eq!(one.seen(Seen::Alive), ["a"], "it knows no other node");
-    one.catalogue.send_replace(Arc::new(catalogue.clone()));
-    two.catalogue.send_replace(Arc::new(catalogue));
+    one.catalogue.update(|image| image.set_catalogue(Arc::new(catalogue.clone())));
+    two.catalogue.update(|image| image.set_catalogue(Arc::new(catalogue)));
     until("b is seen as number 2", || one.board.of(NodeId(2)).is_some_and(|p| p.uuid == "b")).await;
     let present = one.board.of(NodeId(2)).unwrap();
     assert_eq!((present.cluster_id.as_str(), present.labels["rack"].as_str()), ("c0ffee", "a"));

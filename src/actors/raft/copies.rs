@@ -4,7 +4,7 @@
 use super::RaftActor;
 use crate::partition::published::GrowingBacklog;
 use duramen_api::partition::ReplicaProgress;
-use duramen_model::{GroupId, Membership, NodeId, ReplicaId};
+use duramen_model::{GroupId, Membership, NodeId, ReplicaId, is_majority};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -38,7 +38,9 @@ impl CopyTracker {
         let lags = |voter: ReplicaId| self.lagging.contains(&voter.node());
         let working = members.voters.iter().filter(|voter| !lags(**voter) && can_store(**voter));
         members.learners.contains(&to)
-            || lags(to) && members.outgoing.is_empty() && working.count() > members.voters.len() / 2
+            || lags(to)
+                && members.outgoing.is_empty()
+                && is_majority(working.count(), members.voters.len())
     }
 
     /// Measures the backlogs that are due, and returns those that had grown at their last measurement.
@@ -82,7 +84,7 @@ impl RaftActor {
         let group = self.plan.group;
         let can_store = |voter: ReplicaId| {
             let is_reached = voter == self.plan.me || self.plan.peers.reaches(voter.node());
-            is_reached && self.plan.leadership.conditions().of(voter.node()).can_store(group)
+            is_reached && self.plan.live.conditions.of(voter.node()).can_store(group)
         };
         group != GroupId::CONTROLLER
             && self.copies.is_copy(to, &self.published_role.members, can_store)
@@ -92,7 +94,7 @@ impl RaftActor {
     pub(super) fn track_copies(&mut self, progress: &[ReplicaProgress]) -> Vec<GrowingBacklog> {
         self.copies.lagging.clear();
         if progress.iter().any(|follower| follower.lag > 0) {
-            let status = self.plan.leadership.conditions().own_status();
+            let status = self.plan.live.conditions.own_status();
             if let Some(reported) = status.replicas.get(&self.plan.group) {
                 self.copies.lagging.clone_from(&reported.lagging);
             }

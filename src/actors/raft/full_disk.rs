@@ -47,7 +47,7 @@ impl RaftActor {
     /// Returns an error message if this replica leads but cannot commit, because too many followers have a full disk.
     /// Such followers drop the entries that they cannot store, so without this error producers would just time out.
     pub(super) fn full_majority_reason(&self) -> Option<String> {
-        let conditions = self.plan.leadership.conditions();
+        let conditions = &self.plan.live.conditions;
         if !conditions.is_any_disk_full() || self.plan.published.uses_reserve() {
             return None;
         }

@@ -577,11 +577,11 @@ impl Drop for RaftActor {
     /// Records the requests that will never get a response.
     fn drop(&mut self) {
         self.record_outcomes(self.proposals.outstanding_receipts());
-        let RaftPlan { leadership, group, me, .. } = &*self.plan;
+        let RaftPlan { live, group, me, .. } = &*self.plan;
         // Do not withdraw the leadership of a later term. If this actor's thread hung, the actor may be dropped long
         // after its replacement has become the leader.
-        if leadership.of(*group).is_some_and(|known| known.term <= self.published_role.term) {
-            leadership.leads_no_more(*group, *me);
+        if live.leaders.of(*group).is_some_and(|known| known.term <= self.published_role.term) {
+            live.leaders.leads_no_more(*group, *me);
         }
     }
 }

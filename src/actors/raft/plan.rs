@@ -9,7 +9,7 @@ use crate::partition::peers::PeerPost;
 use crate::partition::published::{Published, TopicAppendSettings};
 use crate::partition::rollback::RollbackFlag;
 use crate::raft::HeartbeatTiming;
-use duramen_api::leadership::Leadership;
+use duramen_api::live::LiveCluster;
 use duramen_model::memory::MemoryPool;
 use duramen_model::{Durability, GroupId, NodeId, ReplicaId};
 use duramen_observe::Instruments;
@@ -74,7 +74,7 @@ pub struct RaftPlan {
     /// The state that the replica shares with the rest of the node, such as its high watermark.
     pub published: Arc<Published>,
     /// The node's registry of leaders, which also grants permission to stand for election.
-    pub leadership: Arc<Leadership>,
+    pub live: Arc<LiveCluster>,
     /// The replicas that the Raft group should have according to the catalogue.
     pub wanted: Wanted,
     /// The highest replica incarnation that the catalogue had assigned when `wanted` was last updated. A member of a
@@ -105,6 +105,6 @@ impl RaftPlan {
 
     /// Returns the human-readable name of a node.
     pub(super) fn name_of(&self, node: NodeId) -> String {
-        self.leadership.names().of(node)
+        self.live.image.now().node_name(node)
     }
 }

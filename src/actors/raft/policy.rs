@@ -43,9 +43,9 @@ impl RaftActor {
 
     pub(super) fn reconcile(&mut self) {
         // Read this before the targets. In the other order, stale targets could be taken for confirmed.
-        let is_confirmed = self.target_confirmation.is_some_and(|request| {
-            self.plan.leadership.target_confirmations().is_confirmed(request)
-        });
+        let is_confirmed = self
+            .target_confirmation
+            .is_some_and(|request| self.plan.live.target_confirmations.is_confirmed(request));
         self.run_policy(|policy, view| policy.reconcile(view, is_confirmed));
     }
 
@@ -54,8 +54,7 @@ impl RaftActor {
         match effect {
             PolicyEffect::Ping => raft.ping(),
             PolicyEffect::ConfirmTargets => {
-                self.target_confirmation =
-                    Some(self.plan.leadership.target_confirmations().request());
+                self.target_confirmation = Some(self.plan.live.target_confirmations.request());
             }
             PolicyEffect::Change(change) => match raft.change(&change) {
                 Ok(()) => {
@@ -81,7 +80,7 @@ impl RaftActor {
                 warn!(self.env.logger(), "resigning as leader"; "reason" => reason.as_str());
                 raft.resign();
                 if reason == ResignReason::BrokenLinks {
-                    self.plan.leadership.note_undelivered_entries();
+                    self.plan.live.leaders.note_undelivered_entries();
                 }
             }
             PolicyEffect::Quiesce(notices) => {
@@ -102,27 +101,27 @@ impl GroupEnvironment for RaftPlan {
     }
 
     fn is_removed(&self, node: NodeId) -> bool {
-        let catalogue = self.leadership.names().catalogue();
+        let catalogue = self.live.image.now();
         catalogue.nodes.get(&node).is_some_and(|entry| entry.state == NodeState::Removed)
     }
 
     fn condition(&self, node: NodeId) -> Arc<NodeSelfReportedHealth> {
-        self.leadership.conditions().of(node)
+        self.live.conditions.of(node)
     }
 
     fn own_condition(&self) -> Arc<NodeSelfReportedHealth> {
-        self.leadership.conditions().own()
+        self.live.conditions.own()
     }
 
     fn snapshot(&self) -> ClusterSnapshot {
-        let catalogue = self.leadership.names().catalogue();
+        let catalogue = self.live.image.now();
         // A leader hears from its members itself, so it needs no hint from gossip.
         let observer = ClusterObserver {
             catalogue: &catalogue,
             me: Some(self.me.node()),
             gossip: Arc::default(),
             connections: Some(&*self.peers),
-            reports: self.leadership.conditions(),
+            reports: &self.live.conditions,
         };
         observer.snapshot()
     }
@@ -132,8 +131,8 @@ impl GroupEnvironment for RaftPlan {
     }
 
     fn must_wait(&self, change: &VoterChange<'_>) -> bool {
-        let catalogue = self.leadership.names().catalogue();
-        change.must_wait(&catalogue, &self.leadership.conditions().overrides())
+        let catalogue = self.live.image.now();
+        change.must_wait(&catalogue, &catalogue.overrides)
     }
 
     fn planned_incarnation(&self) -> u32 {

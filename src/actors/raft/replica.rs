@@ -30,7 +30,7 @@ impl RaftActor {
     }
 
     pub(super) fn is_disk_stalled(&self) -> bool {
-        self.plan.leadership.conditions().is_own_disk_stalled()
+        self.plan.live.conditions.is_own_disk_stalled()
     }
 
     pub(super) fn not_leader(&self) -> ProduceError {
@@ -83,7 +83,7 @@ impl RaftActor {
         if is_same {
             if self.published_role.has_unsaved_members && !has_unsaved_members {
                 self.published_role.has_unsaved_members = false;
-                self.plan.leadership.note_members_saved(self.plan.group);
+                self.plan.live.leaders.note_members_saved(self.plan.group);
             }
             return;
         }
@@ -123,7 +123,7 @@ impl RaftActor {
         let group = self.plan.group;
         let me = self.plan.me;
         if role == Role::Leader {
-            self.plan.leadership.publish_local_leader(
+            self.plan.live.leaders.publish_local_leader(
                 group,
                 term,
                 me,
@@ -134,9 +134,9 @@ impl RaftActor {
             if was_leader {
                 // `Leadership::learn` never forgets a leader within a term, so this replica's leadership is withdrawn
                 // explicitly.
-                self.plan.leadership.leads_no_more(group, me);
+                self.plan.live.leaders.leads_no_more(group, me);
             }
-            self.plan.leadership.learn(group, term, leader);
+            self.plan.live.leaders.learn(group, term, leader);
         }
         self.publish_progress();
         self.publish_left_behind();

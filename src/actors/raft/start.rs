@@ -48,11 +48,11 @@ impl RaftActor {
         // leader for a whole election timeout.
         let is_new = recovered.hard_state.is_none() && recovered.terms.last() == RaftIndex(0);
         let is_healthy =
-            self.plan.leadership.conditions().of(me.node()).impairment() == NodeImpairment::None;
+            self.plan.live.conditions.of(me.node()).impairment() == NodeImpairment::None;
         let begins = is_new && is_healthy && founders.first() == Some(me);
         let mut raft = PartitionRaft::start(config, founders, recovered, sizes, &logger)?;
         let commit = raft.commit();
-        self.plan.leadership.starts_at(*group, raft.term());
+        self.plan.live.leaders.starts_at(*group, raft.term());
         if raft.membership().is_alone(*me) {
             raft.campaign()?;
         }

@@ -82,7 +82,7 @@ impl RaftActor {
         }
         let period = tick * stride as u32;
         if self.last_tick_at.replace(now).is_some_and(|last| now > last + period + tick / 2) {
-            self.plan.leadership.note_starved(tick * election_ticks as u32 * STARVED_ELECTIONS);
+            self.plan.live.leaders.note_starved(tick * election_ticks as u32 * STARVED_ELECTIONS);
         }
         self.ticks += 1;
         self.rebuild_to_add_members(context);
@@ -127,7 +127,7 @@ impl RaftActor {
             if self.ticks.is_multiple_of(self.plan.options.heartbeat_ticks as u64) {
                 raft.skip_heartbeat();
             }
-        } else if may_tick && self.plan.leadership.is_starved() {
+        } else if may_tick && self.plan.live.leaders.is_starved() {
             raft.tick_starved();
         } else if may_tick {
             raft.tick();
@@ -151,7 +151,7 @@ impl RaftActor {
         else {
             return true;
         };
-        let preferred = self.plan.leadership.conditions().of(first.node());
+        let preferred = self.plan.live.conditions.of(first.node());
         // A node with a full disk may be unable to create its replica.
         if preferred.is_disk_full || preferred.impairment() > NodeImpairment::None {
             return true;
@@ -181,7 +181,7 @@ impl RaftActor {
     /// Tries to acquire a permit to stand for election. Returns `false` if too many of this node's replicas already
     /// hold one.
     pub(super) fn request_election_permit(&mut self) -> bool {
-        let permit = self.plan.leadership.stand(self.plan.group);
+        let permit = self.plan.live.leaders.stand(self.plan.group);
         self.election_permit = permit.map(|permit| (permit, self.ticks));
         self.election_permit.is_some()
     }

@@ -20,9 +20,7 @@ impl RaftActor {
     }
 
     fn publish_transactions(&mut self) {
-        if let Some(view) =
-            self.sequences.take_unpublished(|| self.plan.leadership.cluster_time().wall())
-        {
+        if let Some(view) = self.sequences.take_unpublished(|| self.plan.live.time.wall()) {
             self.plan.published.transactions().publish(view);
         }
     }
@@ -87,7 +85,7 @@ impl RaftActor {
     /// Drops idle transactional producers, and the aborted transactions whose records are no longer in the log.
     fn prune_transactions(&mut self) {
         let Some(view) = &self.view else { return };
-        let time = self.plan.leadership.cluster_time();
+        let time = &self.plan.live.time;
         // At the time 0, no producer has been idle.
         let now = if time.is_confirmed() { time.wall() } else { Timestamp(0) };
         self.sequences.forget_old(view.start(), now);

@@ -59,7 +59,7 @@ impl ControlQueue {
     pub fn fill(&mut self, link: &PeerLink, draft: &mut FrameDraft) {
         let frame = &mut draft.frame;
         if std::mem::take(&mut self.is_report_due) {
-            self.reports.add_changes(&link.parts.leadership, frame);
+            self.reports.add_changes(&link.parts.live, frame);
         }
         frame.heartbeat = self.heartbeat.take().map(heartbeat_to_pb);
         frame.messages.reserve(self.messages.len());

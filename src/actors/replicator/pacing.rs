@@ -3,7 +3,7 @@
 //! The limit holds for the sender and for the receiver. A receiver cannot delay copies, because live entries share their
 //! connection. Instead, each of its senders keeps to an equal share of the limit.
 
-use duramen_api::leadership::Leadership;
+use duramen_api::live::LiveCluster;
 use duramen_api::pacing::{ByteRateLimiter, RateDebt};
 use duramen_model::NodeId;
 use std::collections::BTreeSet;
@@ -14,7 +14,7 @@ use tokio::time::Instant;
 const RECOUNT_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) struct CopyPacing<'a> {
-    leadership: &'a Leadership,
+    live: &'a LiveCluster,
     peer: NodeId,
     sender_debt: RateDebt,
     /// Stands in for the peer's limit. Each byte is charged once for each of the peer's senders.
@@ -25,9 +25,9 @@ pub(super) struct CopyPacing<'a> {
 }
 
 impl<'a> CopyPacing<'a> {
-    pub fn new(leadership: &'a Leadership, peer: NodeId) -> Self {
+    pub fn new(live: &'a LiveCluster, peer: NodeId) -> Self {
         Self {
-            leadership,
+            live,
             peer,
             sender_debt: RateDebt::default(),
             receiver_limiter: ByteRateLimiter::default(),
@@ -39,14 +39,14 @@ impl<'a> CopyPacing<'a> {
 
     /// Returns the time until the next copied entries may be sent. A change of the limit ends the wait early.
     pub fn delay(&self) -> Duration {
-        let limiter = self.leadership.copies().limiter();
+        let limiter = self.live.copies.limiter();
         self.receiver_limiter.set_rate(limiter.rate());
         limiter.delay(self.sender_debt).max(self.receiver_limiter.delay(self.receiver_debt))
     }
 
     /// Counts the bytes of copied entries that were just sent.
     pub fn record_sent(&mut self, bytes: u64) {
-        let limiter = self.leadership.copies().limiter();
+        let limiter = self.live.copies.limiter();
         // A frame without copies must not move this connection behind the others.
         if bytes == 0 || limiter.rate().is_none() {
             return;
@@ -61,10 +61,10 @@ impl<'a> CopyPacing<'a> {
 
     /// Counts the other nodes that lead a partition in which the peer has a growing learner or a lagging voter.
     fn count_other_senders(&self) -> usize {
-        let reports = self.leadership.conditions();
+        let reports = &self.live.conditions;
         let Some(receiver) = reports.status_of(self.peer) else { return 0 };
         let senders = receiver.replicas.iter().filter_map(|(group, replica)| {
-            let leader = self.leadership.of(*group)?.leader?.node();
+            let leader = self.live.leaders.of(*group)?.leader?.node();
             // Only peers have a report, so this leaves out the partitions that are led here.
             let report = reports.status_of(leader)?;
             let is_lagging = report.replicas.get(group)?.lagging.contains(&self.peer);
@@ -87,20 +87,18 @@ mod tests {
 
     /// Returns the wait in seconds after one second's worth of bytes, given the two reports of another node's partition.
     fn wait_with(of_receiver: ReplicaStatus, of_leader: ReplicaStatus) -> u64 {
-        let leadership = Leadership::default();
-        leadership.learn(GroupId::LOG, Term(1), Some(ReplicaId::new(OTHER_LEADER, 1)));
+        let live = LiveCluster::default();
+        live.leaders.learn(GroupId::LOG, Term(1), Some(ReplicaId::new(OTHER_LEADER, 1)));
         for (node, replica) in [(RECEIVER, of_receiver), (OTHER_LEADER, of_leader)] {
             let replicas = Arc::new([(GroupId::LOG, replica)].into());
-            leadership
-                .conditions()
-                .learn_status(node, NodeStatusReport { replicas, ..Default::default() });
+            live.conditions.learn_status(node, NodeStatusReport { replicas, ..Default::default() });
         }
-        leadership.copies().limiter().set_rate(NonZeroU64::new(1000));
-        let mut pacing = CopyPacing::new(&leadership, RECEIVER);
+        live.copies.limiter().set_rate(NonZeroU64::new(1000));
+        let mut pacing = CopyPacing::new(&live, RECEIVER);
         assert!(pacing.delay().is_zero());
         pacing.record_sent(1000);
         let wait = pacing.delay();
-        leadership.copies().limiter().set_rate(None);
+        live.copies.limiter().set_rate(None);
         assert!(pacing.delay().is_zero());
         wait.as_secs()
     }

@@ -5,7 +5,7 @@ use super::outbox::Outbox;
 use super::{Carry, ReplicatorActor, ReplicatorOptions, spec};
 use crate::partition::peers::{Outgoing, PeerPost};
 use duramen_api::addresses::{Addresses, LocalIdentity};
-use duramen_api::leadership::Leadership;
+use duramen_api::live::LiveCluster;
 use duramen_api::presence::Connections;
 use duramen_guards::tls::ClientTls;
 use duramen_model::memory::MemoryPool;
@@ -38,7 +38,7 @@ pub struct PeersParts {
     pub me: LocalIdentity,
     pub addresses: Arc<Addresses>,
     /// The leader registry, from which each replicator tells its peer which Raft groups this node leads.
-    pub leadership: Arc<Leadership>,
+    pub live: Arc<LiveCluster>,
     /// The listener for lost and new connections.
     pub events: Arc<dyn PeerEvents>,
     /// The limits and timeouts.

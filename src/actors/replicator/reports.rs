@@ -2,7 +2,7 @@
 //! everything, and later frames have only what has changed.
 
 use duramen_api::conditions::NodeSelfReportedHealth;
-use duramen_api::leadership::Leadership;
+use duramen_api::live::LiveCluster;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::CONDITION_REPLICAS_MAX;
 use duramen_metadata::cluster::view::{MemoryPoolStatus, NodeStatusReport};
@@ -21,22 +21,22 @@ pub(super) struct SentReports {
 
 impl SentReports {
     /// Adds to `frame` whatever has changed since the last frame.
-    pub fn add_changes(&mut self, leadership: &Leadership, frame: &mut pb::PeerFrame) {
-        frame.leads = self.take_new_leaderships(leadership);
+    pub fn add_changes(&mut self, live: &LiveCluster, frame: &mut pb::PeerFrame) {
+        frame.leads = self.take_new_leaderships(live);
         if !std::mem::replace(&mut self.has_recent_clock, true) {
-            let report = leadership.cluster_time().report();
+            let report = live.time.report();
             frame.clock = Some(pb::ClockReport {
                 machine_ms: report.machine.0,
                 agreed_ms: report.agreed.map(|time| time.0),
                 former_error_ms: report.former_error_ms,
             });
         }
-        let condition = leadership.conditions().own();
+        let condition = live.conditions.own();
         if self.condition.as_ref() != Some(&condition) {
             frame.condition = Some(condition_to_pb(&condition));
             self.condition = Some(condition);
         }
-        let status = leadership.conditions().own_status();
+        let status = live.conditions.own_status();
         if self.status.as_ref() != Some(&status) {
             let before = self.status.replace(Arc::clone(&status)).unwrap_or_default();
             frame.status = Some(self.status_change(&before, &status));
@@ -48,8 +48,8 @@ impl SentReports {
         self.has_recent_clock = false;
     }
 
-    fn take_new_leaderships(&mut self, leadership: &Leadership) -> Vec<pb::Leads> {
-        let here = leadership.led_here().into_iter();
+    fn take_new_leaderships(&mut self, live: &LiveCluster) -> Vec<pb::Leads> {
+        let here = live.leaders.led_here().into_iter();
         let here = here.filter_map(|(group, known)| Some((group, (known.term, known.leader?))));
         let before = std::mem::replace(&mut self.led_groups, here.collect());
         let new = self.led_groups.iter().filter(|(group, now)| before.get(group) != Some(now));
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn only_changes_are_sent_and_a_leader_withdraws_nothing() {
-        let leadership = Leadership::default();
+        let live = LiveCluster::default();
         let mut sent = SentReports::default();
         let mut report = |replicas: &[(GroupId, u64)]| {
             let status = |term| ReplicaStatus {
@@ -132,11 +132,9 @@ mod tests {
             };
             let replicas =
                 Arc::new(replicas.iter().map(|(group, term)| (*group, status(*term))).collect());
-            leadership
-                .conditions()
-                .set_own_status(&NodeStatusReport { replicas, ..Default::default() });
+            live.conditions.set_own_status(&NodeStatusReport { replicas, ..Default::default() });
             let mut frame = pb::PeerFrame::default();
-            sent.add_changes(&leadership, &mut frame);
+            sent.add_changes(&live, &mut frame);
             let change = frame.status?;
             let changed: Vec<_> =
                 change.replicas.iter().map(|it| (it.group, it.leaderless)).collect();
@@ -147,7 +145,7 @@ mod tests {
         assert_eq!(report(&both), Some((vec![(0, true), (log.raw(), true)], vec![])));
         assert_eq!(report(&both), None);
         assert_eq!(report(&both[1..]), Some((vec![], vec![0])));
-        leadership.leads_here(log, Term(2), ReplicaId::FIRST, Arc::default());
+        live.leaders.leads_here(log, Term(2), ReplicaId::FIRST, Arc::default());
         assert_eq!(report(&[(log, 2)]), Some((vec![(log.raw(), false)], vec![])));
     }
 }

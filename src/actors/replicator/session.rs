@@ -49,7 +49,7 @@ impl<'a> PeerSession<'a> {
             route: EntryRoute::new(link, place),
             control,
             queue: ControlQueue::default(),
-            pacing: CopyPacing::new(&link.parts.leadership, link.peer),
+            pacing: CopyPacing::new(&link.parts.live, link.peer),
             copy_pause: None,
             live_bytes_since_copy: 0,
             drop_log: DroppedMessageLogger::default(),
@@ -59,11 +59,11 @@ impl<'a> PeerSession<'a> {
     /// Sends frames until the control connection closes.
     pub async fn run(mut self, loader: &mut PayloadLoader) -> DisconnectReason {
         let link = self.link;
-        let leadership = &link.parts.leadership;
-        let cold_files = leadership.copies().to(link.peer);
-        let mut led = leadership.changes();
-        let mut condition = leadership.conditions().watch_own();
-        let mut status = leadership.conditions().watch_own_status();
+        let live = &link.parts.live;
+        let cold_files = live.copies.to(link.peer);
+        let mut led = live.leaders.changes();
+        let mut condition = live.conditions.watch_own();
+        let mut status = live.conditions.watch_own_status();
         let mut changes = link.parts.addresses.changes();
         let mut clock_report = pin!(sleep(REPORT_INTERVAL));
         self.queue.is_report_due = true;

@@ -116,7 +116,7 @@ mod tests {
             partitions: Vec::new(),
             resized: None,
         };
-        let topics = [(TopicName::new("t").unwrap(), live)].into();
+        let topics = [(TopicName::new("t").unwrap(), live)].into_iter().collect();
         let catalogue = Catalogue { last_topic: 10, topics, ..Catalogue::default() };
         for (now, removed) in
             [(5, 0), (GRACE_PERIOD_MS + 4, 0), (GRACE_PERIOD_MS + 5, 1), (9 * GRACE_PERIOD_MS, 0)]

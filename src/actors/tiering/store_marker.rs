@@ -12,8 +12,8 @@ use duramen_api::control::until_catalogue;
 use duramen_api::partition::PartitionState;
 use duramen_guards::RetryPolicy;
 use duramen_metadata::cluster::Command;
-use duramen_model::NodeId;
 use duramen_model::with_causes;
+use duramen_model::{NodeId, is_majority};
 use slog::{info, warn};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -38,8 +38,10 @@ impl TieringActorDeps {
     /// restart, so it counts only once it is confirmed as current.
     pub(super) async fn until_marker_is_known(&self) {
         let control = &*self.control;
-        until_catalogue(control, |known| control.has_loaded() || known.store_marker().is_some())
-            .await;
+        until_catalogue(control, |known| {
+            known.has_loaded() || known.store_marker.as_deref().is_some()
+        })
+        .await;
     }
 
     /// Checks that the object store belongs to this cluster.
@@ -47,7 +49,7 @@ impl TieringActorDeps {
         // A store of an earlier release has no marker, and only running replicas know which objects it must have.
         drop(self.is_migrating.clone().wait_for(|is_migrating| !is_migrating).await);
         let catalogue = self.control.catalogue();
-        let id = match catalogue.store_marker() {
+        let id = match catalogue.store_marker.as_deref() {
             Some(id) => id.to_owned(),
             None => self.write_marker(cluster).await?,
         };
@@ -102,7 +104,7 @@ impl TieringActorDeps {
     /// decides whose marker counts. Returns the id of that marker.
     async fn write_marker(&self, cluster: &str) -> Result<String, String> {
         let own = self.proposed_marker.0.lock().await;
-        let recorded_id = || self.control.catalogue().store_marker().map(str::to_owned);
+        let recorded_id = || self.control.catalogue().store_marker.as_deref().map(str::to_owned);
         let unconfirmed = || "the controller has not confirmed the store's marker".to_owned();
         if recorded_id().is_none()
             && ConfirmedCatalogue::wait_within(&*self.control, REQUEST_TIMEOUT).await.is_err()
@@ -145,7 +147,7 @@ impl TieringActorDeps {
             seen +=
                 usize::from(request(REQUEST_TIMEOUT, Box::pin(self.store.has(&key(node)))).await?);
         }
-        if seen > nodes / 2 {
+        if is_majority(seen, nodes) {
             return Ok(());
         }
         Err(format!("only {seen} of {nodes} nodes have seen {} so far", self.store))

@@ -24,8 +24,7 @@ pub(super) async fn upload_partition(
 ) -> Result<(), BackupError> {
     let old = topic.old;
     let gap = topic.gap(partition.partition);
-    let earlier =
-        run.old_users.recoveries().gaps(GroupId::partition_of(old.id, partition.partition));
+    let earlier = run.old_recoveries.gaps(GroupId::partition_of(old.id, partition.partition));
     let earlier = earlier.into_iter().filter(|it| it.end <= gap.start);
     let deleted = old.partitions[partition.partition as usize].start;
     let request = pb::FillPartitionRequest {

@@ -18,7 +18,7 @@ use calls::{TargetClusterConnections, make_retriable};
 use committed_offsets::OffsetsToRestore;
 use duramen_client::ClientOptions;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_metadata::cluster::Users;
+use duramen_metadata::cluster::recovery::Recoveries;
 use duramen_metadata::cluster::{Catalogue, Topic};
 use duramen_metadata::coverage_point;
 use duramen_model::Offset;
@@ -130,8 +130,8 @@ struct ClusterRestoreRun<'r> {
     progress: &'r ProgressReporter,
     target: &'r ClusterRestoreOptions,
     backup: &'r str,
-    /// The users and options of the cluster that was backed up, which know its partitions' gaps.
-    old_users: &'r Users,
+    /// The recoveries of the cluster that was backed up, which know its partitions' gaps.
+    old_recoveries: &'r Recoveries,
     topics: Vec<TopicToRestore<'r>>,
     nodes: TargetClusterConnections<'r>,
     has_begun: bool,
@@ -160,7 +160,7 @@ pub async fn restore_into_cluster(
     target: &ClusterRestoreOptions,
     progress: &ProgressReporter,
 ) -> Result<RestoredTopics, BackupError> {
-    let (catalogue, users) = manifest.snapshot().map_err(failed)?;
+    let catalogue = manifest.snapshot().map_err(failed)?;
     let wanted = target.topics.iter().map(|(from, name)| {
         TopicToRestore::of(manifest, &catalogue, from, name, target.offset_gap)
     });
@@ -191,7 +191,7 @@ pub async fn restore_into_cluster(
         progress,
         target,
         backup,
-        old_users: &users,
+        old_recoveries: &catalogue.recoveries,
         topics: wanted,
         nodes,
         has_begun,

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use duramen_admin::kafka::imported_settings;
 use duramen_metadata::cluster::{
     Catalogue, CatalogueRecord, Command, INTERNAL, NodeReport, PROTOCOL, PROTOCOL_MIN,
-    REPLICATION_MAX, TopicSettings, Users,
+    REPLICATION_MAX, TopicSettings,
 };
 use duramen_model::{FIRST_TOPIC, Offset, Term, Timestamp, TopicId, TopicName};
 use duramen_services::groups::{self, StoredGroupOffset, partition_of_group};
@@ -59,7 +59,7 @@ pub enum KafkaBackupKind {
 impl KafkaBackupKind {
     /// Returns the kind of a backup of Kafka, or `None` for a backup of a duramen cluster.
     pub fn of(manifest: &Manifest) -> Option<Self> {
-        let (catalogue, _) = manifest.snapshot().ok()?;
+        let catalogue = manifest.snapshot().ok()?;
         let node = catalogue.nodes.values().find(|node| node.uuid == NODE)?;
         Some(if node.labels.contains_key(FINAL_LABEL) { Self::Final } else { Self::Preliminary })
     }
@@ -151,12 +151,7 @@ impl<'s> KafkaBackupCatalogue<'s> {
     }
 
     pub fn encode(self) -> Bytes {
-        CatalogueRecord::Snapshot {
-            catalogue: self.catalogue,
-            users: Users::default(),
-            at: Offset(0),
-        }
-        .encode()
+        CatalogueRecord::Snapshot { catalogue: self.catalogue, at: Offset(0) }.encode()
     }
 
     /// Writes the partitions that have no counterpart in Kafka. They belong to the internal topic for consumer groups,
@@ -301,9 +296,8 @@ fn catalogue(
             .map_err(|error| format!("the topic {} cannot be copied: {error}", topic.name))?;
         // Store Kafka's leader epochs as Raft terms. A restored cluster starts at higher terms, so its leader epochs
         // exceed those in the copied batches.
-        let placements =
-            catalogue.topics.get_mut(topic.name).into_iter().flat_map(|it| &mut it.partitions);
-        for (placement, leader) in placements.zip(&topic.source.leaders) {
+        let Some(mut created) = catalogue.topics.get_mut(topic.name) else { continue };
+        for (placement, leader) in created.partitions.iter_mut().zip(&topic.source.leaders) {
             placement.term = Term(u64::try_from(leader.epoch).unwrap_or(0));
         }
     }

@@ -65,7 +65,7 @@ impl EarlierKafkaBackupContents {
         selection: &TopicSelection,
         is_surplus: bool,
     ) -> Result<(), BackupError> {
-        let Ok((catalogue, _)) = manifest.snapshot() else { return Ok(()) };
+        let Ok(catalogue) = manifest.snapshot() else { return Ok(()) };
         for topic in catalogue.topics.values().filter(|topic| topic.internal().is_some()) {
             let groups = groups_in(store, manifest, topic.id, selection).await?;
             if is_surplus {
@@ -89,7 +89,7 @@ pub(crate) fn copied_topics(manifest: &Manifest) -> BTreeSet<TopicName> {
     if KafkaBackupKind::of(manifest).is_none() {
         return BTreeSet::new();
     }
-    let mut topics = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
+    let mut topics = manifest.snapshot().map(|catalogue| catalogue.topics).unwrap_or_default();
     topics.retain(|name, topic| {
         // Every catalogue has the default topic `log`. That topic came from Kafka only if its partitions' `cut_id`
         // identifies a Kafka topic.
@@ -97,7 +97,7 @@ pub(crate) fn copied_topics(manifest: &Manifest) -> BTreeSet<TopicName> {
             || manifest.partitions.iter().any(|it| it.topic == topic.id && it.cut_id != 0);
         is_from_kafka && topic.internal().is_none()
     });
-    topics.into_keys().collect()
+    topics.keys().cloned().collect()
 }
 
 /// Returns the consumer groups that have committed offsets for the selected topics in this backup. Missing and damaged

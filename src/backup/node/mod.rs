@@ -28,7 +28,7 @@ use duramen_api::partition::PartitionApi;
 use duramen_api::schemas;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::refusal::Refusal;
-use duramen_metadata::cluster::{Catalogue, CatalogueRecord, Users};
+use duramen_metadata::cluster::{Catalogue, CatalogueRecord};
 use duramen_metadata::knob;
 use duramen_model::{GroupId, Offset, Timestamp, TopicId, with_causes};
 use futures_util::future::{BoxFuture, join};
@@ -122,8 +122,8 @@ impl BackupRequestHandler {
     /// Returns whether a backup does better without this node. It has nothing to contribute, and a request that hangs on
     /// its disk could keep it from pausing commits.
     fn is_stalled_follower(&self) -> bool {
-        let leadership = &self.0.topics.groups.view.leadership;
-        leadership.conditions().is_own_disk_stalled() && leadership.led_here().is_empty()
+        let live = &self.0.topics.groups.view.live;
+        live.conditions.is_own_disk_stalled() && live.leaders.led_here().is_empty()
     }
 
     /// Returns the error for a failed read. On a stalled disk, once other nodes have taken over, its code makes the
@@ -146,11 +146,11 @@ impl BackupRequestHandler {
     /// Returns whether each partition that this node leads has a voter on another node that is fit to lead.
     fn can_others_lead(&self) -> bool {
         let view = &self.0.topics.groups.view;
-        view.leadership.led_here().into_iter().all(|(group, known)| {
+        view.live.leaders.led_here().into_iter().all(|(group, known)| {
             let is_fit = |node| {
                 Some(node) != view.control.node()
                     && view.is_there(node)
-                    && view.leadership.conditions().of(node).why_not_leader(group).is_none()
+                    && view.live.conditions.of(node).why_not_leader(group).is_none()
             };
             let members = known.led_here.unwrap_or_default();
             group == GroupId::CONTROLLER || members.voters.iter().any(|voter| is_fit(voter.node()))
@@ -161,7 +161,7 @@ impl BackupRequestHandler {
     fn free_bytes_min(&self, free_bytes: u64) -> u64 {
         let reserve_bytes = self.0.reserve_bytes;
         let usual_bytes = reserve_bytes.saturating_mul(2);
-        let led = self.0.topics.groups.view.leadership.led_here();
+        let led = self.0.topics.groups.view.live.leaders.led_here();
         if led.iter().all(|(group, _)| *group == GroupId::CONTROLLER) {
             return usual_bytes;
         }
@@ -169,15 +169,14 @@ impl BackupRequestHandler {
         reserve_bytes.midpoint(free_bytes).clamp(reserve_bytes, usual_bytes)
     }
 
-    /// Returns a snapshot of the catalogue and the users that includes all changes acknowledged before this call.
+    /// Returns a snapshot of the catalogue that includes all changes acknowledged before this call.
     async fn catalogue(&self) -> Result<Bytes, &'static str> {
         let control = self.0.topics.control();
         let confirmed = ConfirmedCatalogue::read_within(control, MAJORITY_TIMEOUT)
             .await
             .map_err(|_| "the controller has no leader with a majority")?;
         let catalogue = Catalogue::clone(&confirmed);
-        let users = Users::clone(confirmed.users());
-        Ok(CatalogueRecord::Snapshot { catalogue, users, at: Offset(0) }.encode())
+        Ok(CatalogueRecord::Snapshot { catalogue, at: Offset(0) }.encode())
     }
 
     /// Returns the offset ranges to back up for the partitions of `topics` that this node leads. A partition is

@@ -31,7 +31,7 @@ impl TopicRestoreService {
         let unknown = || Refusal::unavailable("this node knows of no restore of the partition");
         let group = (topic > 0).then(|| GroupId::partition_of(TopicId(topic), partition));
         let uploads = PartitionUpload::lock(&self.uploads, group.ok_or_else(unknown)?);
-        if !self.control.has_loaded() {
+        if !self.control.image().has_loaded() {
             return Err(unknown());
         }
         let catalogue = self.control.catalogue_with_restoring();

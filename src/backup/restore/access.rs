@@ -2,7 +2,7 @@
 
 use crate::backup::SettingsAccess;
 use duramen_metadata::access::Policy;
-use duramen_metadata::cluster::{Catalogue, Users};
+use duramen_metadata::cluster::Catalogue;
 
 /// Access control in the new cluster, compared with the old one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,8 +19,8 @@ pub enum RestoredAccess {
 impl RestoredAccess {
     /// Determines the restored cluster's access control from the old cluster's state. `settings` is the access control
     /// that was configured in the old nodes' settings, if known.
-    pub fn of(old: &Catalogue, users: &Users, settings: Option<SettingsAccess>) -> Self {
-        let is_used = !users.by_name.is_empty() || old.access.policy != Policy::default();
+    pub fn of(old: &Catalogue, settings: Option<SettingsAccess>) -> Self {
+        let is_used = !old.users.by_name.is_empty() || old.access.policy != Policy::default();
         match settings {
             _ if old.access.is_on => Self::Same,
             _ if old.access.needs_policy => Self::NeedsPolicy,

@@ -42,7 +42,7 @@ pub(super) fn build_new_catalogue(
 ) -> Result<Catalogue, RestoreError> {
     let mut new = old.clone();
     new.cluster_id = cluster_id.to_owned();
-    new.forget_store_marker();
+    new.forget_old_cluster();
     new.nodes = BTreeMap::from([(NODE, unstarted_node(node_uuid))]);
     let voters = vec![ReplicaId::new(NODE, 1)];
     new.controller = GroupMembers { term, voters, learners: Vec::new() };
@@ -52,7 +52,7 @@ pub(super) fn build_new_catalogue(
             || topic.internal() == Some(transactions::SERVICE)
     });
     new.last_incarnation = 0;
-    for (name, topic) in &mut new.topics {
+    new.topics.update_all(|name, topic| {
         let has_records = keeps_records(name, topic, chosen);
         for placement in &mut topic.partitions {
             new.last_incarnation += 1;
@@ -61,9 +61,8 @@ pub(super) fn build_new_catalogue(
             let start = if has_records { placement.start } else { Offset(0) };
             *placement = Placement { replicas, founders: vec![id], term, start };
         }
-    }
-    // Stricter rules wait for `finish-upgrade`, so that a disaster does not also
-    // lock applications out.
+    });
+    // Stricter rules wait for `finish-upgrade`, so that a disaster does not also lock applications out.
     let protocol = old.protocol.clamp(duramen_model::PREVIOUS_PROTOCOL, PROTOCOL);
     let raised = new.apply(&Command::RaiseProtocol { protocol });
     let fault = match raised {

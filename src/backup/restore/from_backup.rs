@@ -27,11 +27,13 @@ const FILES_AT_ONCE: usize = 6;
 /// # Errors
 /// [`RestoreError::Catalogue`].
 pub fn end_retention(manifest: &mut Manifest) -> Result<(), RestoreError> {
-    let (mut catalogue, users) =
-        manifest.snapshot().map_err(|reason| RestoreError::Catalogue { reason })?;
-    let of_users = catalogue.topics.values_mut().filter(|topic| topic.internal().is_none());
-    of_users.for_each(|topic| topic.settings.end_retention());
-    manifest.catalogue = CatalogueRecord::Snapshot { catalogue, users, at: Offset(0) }.encode();
+    let mut catalogue = manifest.snapshot().map_err(|reason| RestoreError::Catalogue { reason })?;
+    catalogue.topics.update_all(|_, topic| {
+        if topic.internal().is_none() {
+            topic.settings.end_retention();
+        }
+    });
+    manifest.catalogue = CatalogueRecord::Snapshot { catalogue, at: Offset(0) }.encode();
     Ok(())
 }
 
@@ -40,12 +42,11 @@ pub fn end_retention(manifest: &mut Manifest) -> Result<(), RestoreError> {
 /// # Errors
 /// The backup's catalogue cannot be read.
 pub fn end_access_control(manifest: &mut Manifest) -> Result<(), RestoreError> {
-    let (mut catalogue, users) =
-        manifest.snapshot().map_err(|reason| RestoreError::Catalogue { reason })?;
-    catalogue.access.is_on = false;
-    catalogue.access.needs_policy = false;
+    let mut catalogue = manifest.snapshot().map_err(|reason| RestoreError::Catalogue { reason })?;
+    let access = std::sync::Arc::make_mut(&mut catalogue.access);
+    (access.is_on, access.needs_policy) = (false, false);
     manifest.settings_access = Some(crate::backup::SettingsAccess::Off);
-    manifest.catalogue = CatalogueRecord::Snapshot { catalogue, users, at: Offset(0) }.encode();
+    manifest.catalogue = CatalogueRecord::Snapshot { catalogue, at: Offset(0) }.encode();
     Ok(())
 }
 
@@ -84,8 +85,7 @@ pub(super) fn build(
     path: &Path,
     on_progress: OnProgress<'_>,
 ) -> Result<Restored, RestoreError> {
-    let (mut catalogue, users) =
-        manifest.snapshot().map_err(|reason| RestoreError::Catalogue { reason })?;
+    let mut catalogue = manifest.snapshot().map_err(|reason| RestoreError::Catalogue { reason })?;
     if let Some(name) = chosen.iter().find(|name| !catalogue.topics.contains_key(*name)) {
         return Err(RestoreError::Unknown { what: "topic", name: name.to_string() });
     }
@@ -108,7 +108,6 @@ pub(super) fn build(
     let settings_access = manifest.settings_access;
     let origin = ClusterMetadataToRestore {
         catalogue: &catalogue,
-        users: &users,
         selected_topics: chosen,
         term: Term(0),
         bytes,
@@ -167,11 +166,12 @@ fn link(replica: &RestoredReplicaBuilder, from: &Path, stored: &StoredFile) -> b
 /// Advances the start offsets of tiered topics to their first restored record. Otherwise a node without a store would
 /// assume that the earlier offsets are in the object store.
 fn fix_tiered_starts(catalogue: &mut Catalogue, manifest: &Manifest) {
-    for topic in catalogue.topics.values_mut().filter(|topic| topic.settings.is_tiered()) {
-        for stored in manifest.partitions.iter().filter(|stored| stored.topic == topic.id) {
-            if let Some(placement) = topic.partitions.get_mut(stored.partition as usize) {
-                placement.start = placement.start.max(stored.start);
-            }
+    for stored in &manifest.partitions {
+        let is_tiered =
+            catalogue.topics.by_id(stored.topic).is_some_and(|(_, it)| it.settings.is_tiered());
+        let group = duramen_model::GroupId::partition_of(stored.topic, stored.partition);
+        if is_tiered && let Some(mut placement) = catalogue.topics.placement_mut(group) {
+            placement.start = placement.start.max(stored.start);
         }
     }
 }

@@ -14,7 +14,7 @@ use crate::backup::SettingsAccess;
 use crate::security::{ACCESS_MARKER_FILE, FILES_MARKER_FILE};
 use crate::tiering;
 use duramen_metadata::cluster::recovery::OFFSET_MARGIN;
-use duramen_metadata::cluster::{Catalogue, ReplicaState, Topic, Users};
+use duramen_metadata::cluster::{Catalogue, ReplicaState, Topic};
 use duramen_model::{Clock, GroupId, NodeId, Offset, SystemClock, Term, TopicName};
 use duramen_services::groups;
 use duramen_store::{Store, StoreError};
@@ -92,7 +92,6 @@ pub struct Survivor<'s> {
     directories: Vec<SurvivorDirectory>,
     tier: Tier<'s>,
     catalogue: Catalogue,
-    users: Users,
     highest_term: Mutex<Term>,
 }
 
@@ -117,14 +116,14 @@ impl<'s> Survivor<'s> {
     ) -> Result<Self, RestoreError> {
         let directories = paths.iter().map(|path| SurvivorDirectory::open(path));
         let mut directories = directories.collect::<Result<Vec<_>, _>>()?;
-        let SurvivingMetadata { node, catalogue, users, last_entry: (term, _) } =
+        let SurvivingMetadata { node, catalogue, last_entry: (term, _) } =
             newest_metadata(&directories)?;
         for directory in &mut directories {
-            directory.add_retained_replicas(&users);
+            directory.add_retained_replicas(&catalogue);
         }
         let findings = Findings::default();
         let highest_term = term.into();
-        let mut survivor = Self { findings, directories, tier, catalogue, users, highest_term };
+        let mut survivor = Self { findings, directories, tier, catalogue, highest_term };
         for replica in without {
             survivor.omit(replica)?;
         }
@@ -134,7 +133,7 @@ impl<'s> Survivor<'s> {
             runtime.block_on(tiering::check_marker(store, &survivor.catalogue, "--store"))?;
         }
         survivor.findings = survivor.examine(node)?;
-        let recoveries = survivor.users.recoveries().clone();
+        let recoveries = survivor.catalogue.recoveries.clone();
         // These have no surviving replica, or only one from before a recovery in place.
         survivor.skip_offsets(OFFSET_MARGIN, |it| {
             !it.is_here || it.end < recoveries.reopened_at(it.group).0
@@ -187,7 +186,7 @@ impl<'s> Survivor<'s> {
     /// # Errors
     /// The directory cannot be read.
     pub fn access(&self) -> Result<RestoredAccess, RestoreError> {
-        Ok(RestoredAccess::of(&self.catalogue, &self.users, Some(self.settings_access()?)))
+        Ok(RestoredAccess::of(&self.catalogue, Some(self.settings_access()?)))
     }
 
     /// Checks that the new directory is not inside the old one.
@@ -219,7 +218,6 @@ impl<'s> Survivor<'s> {
         let settings_access = Some(self.settings_access()?);
         let origin = ClusterMetadataToRestore {
             catalogue: &self.catalogue,
-            users: &self.users,
             selected_topics: &[],
             term,
             bytes,
@@ -269,7 +267,7 @@ impl<'s> Survivor<'s> {
                 .filter(|it| it.partition == found.partition && it.topic == found.topic)
                 .map(|it| Offset(it.from.cast_unsigned()))
                 .max();
-            let end = Offset(found.end).max(self.users.recoveries().reopened_at(found.group));
+            let end = Offset(found.end).max(self.catalogue.recoveries.reopened_at(found.group));
             found.next_offset = first_new_offset(end, committed.unwrap_or_default(), gap).0;
         }
         self.findings.lowered_positions = self.offsets_beyond_end(&self.findings.partitions)?;

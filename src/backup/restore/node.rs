@@ -14,7 +14,7 @@ use crate::log::disk::{Disk, RealDisk};
 use crate::replicas::files::{CONTROLLER, PARTITIONS};
 use crate::security::certificates::save_crl;
 use crate::security::{ACCESS_MARKER_FILE, set_mark};
-use duramen_metadata::cluster::{Catalogue, CatalogueRecord, INTERNAL, Users};
+use duramen_metadata::cluster::{Catalogue, CatalogueRecord, INTERNAL};
 use duramen_model::{Clock, GroupId, Offset, Record, ReplicaId, SystemClock, Term, TopicName};
 use duramen_ops::data_dir::{Cluster, DataDir, ReplicaRecord, Replicas, format_of};
 use duramen_services::groups;
@@ -31,7 +31,6 @@ const CATALOGUE_START_OFFSET: Offset = Offset(1);
 /// The information that a backup or a surviving node provides about the old cluster.
 pub(super) struct ClusterMetadataToRestore<'o> {
     pub catalogue: &'o Catalogue,
-    pub users: &'o Users,
     /// The topics to restore. An empty list selects all topics.
     pub selected_topics: &'o [TopicName],
     /// The highest Raft term found in the old data. It may exceed the terms in the catalogue.
@@ -76,9 +75,10 @@ impl<'n> DataDirBuilder<'n> {
             node_uuid,
             term,
         )?;
-        let access = RestoredAccess::of(origin.catalogue, origin.users, origin.settings_access);
-        catalogue.access.is_on |= access == RestoredAccess::TurnedOn;
-        catalogue.access.needs_policy = access == RestoredAccess::NeedsPolicy;
+        let access = RestoredAccess::of(origin.catalogue, origin.settings_access);
+        let stored = Arc::make_mut(&mut catalogue.access);
+        stored.is_on |= access == RestoredAccess::TurnedOn;
+        stored.needs_policy = access == RestoredAccess::NeedsPolicy;
         let all: Vec<_> = catalogue.hosted_by(NODE).zip(catalogue.partitions()).collect();
         let replicas = Mutex::new(BTreeMap::new());
         in_parallel(WAITING_THREADS, all.len(), &|number| {
@@ -133,7 +133,7 @@ impl<'n> DataDirBuilder<'n> {
         let is_on = self.catalogue.access.is_on || self.catalogue.access.needs_policy;
         set_mark(directory, ACCESS_MARKER_FILE, is_on).map_err(io_error_at(directory))?;
         // The node must reject revoked certificates from its start, and not only once it has loaded the catalogue.
-        let revocations = self.origin.users.options().revocations.pem();
+        let revocations = self.catalogue.revocations.pem();
         save_crl(directory, &revocations).map_err(io_error_at(directory))?;
         self.data_dir.raise_format(format_of(self.catalogue.protocol))?;
         self.data_dir.set_replicas(&Replicas { seen_incarnation, replicas })?;
@@ -185,16 +185,16 @@ impl<'n> DataDirBuilder<'n> {
     }
 
     fn write_controller(&self) -> Result<(), RestoreError> {
-        let catalogue = self.catalogue.clone();
-        let mut users = self.origin.users.for_new_cluster();
+        let mut catalogue = self.catalogue.clone();
+        let inherited = &mut Arc::make_mut(&mut catalogue.recoveries).inherited_gaps;
         for (group, replica) in &self.replicas {
-            let gaps = self.origin.users.recoveries().gaps(*group);
+            let gaps = self.origin.catalogue.recoveries.gaps(*group);
             let own = replica.gap().map(|gap| gap.offsets.clone());
             for gap in gaps.into_iter().filter(|gap| gap.end <= replica.offsets().end).chain(own) {
-                users.inherit_gap(*group, gap);
+                inherited.entry(group.raw()).or_default().push(gap);
             }
         }
-        let snapshot = CatalogueRecord::Snapshot { catalogue, users, at: CATALOGUE_START_OFFSET };
+        let snapshot = CatalogueRecord::Snapshot { catalogue, at: CATALOGUE_START_OFFSET };
         let record = Record::of_value(snapshot.encode(), SystemClock::new().wall());
         let directory = self.data_dir.path().join(CONTROLLER);
         let me = ReplicaId::new(NODE, 1);

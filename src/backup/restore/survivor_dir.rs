@@ -9,7 +9,7 @@ use crate::log::batch::{self, BatchLimits};
 use crate::log::journal::{JournalFiles, LogKey};
 use crate::replicas::files::{CONTROLLER, PARTITIONS, ReplicaIdentityFile};
 use crate::replicas::retained;
-use duramen_metadata::cluster::{Catalogue, CatalogueLogReplayer, Users};
+use duramen_metadata::cluster::{Catalogue, CatalogueLogReplayer};
 use duramen_model::{GroupId, NodeId, Offset, RaftIndex, ReplicaId, Term};
 use duramen_ops::data_dir;
 use rustix::fs::{FlockOperation, flock};
@@ -33,7 +33,6 @@ pub(super) struct SurvivorDirectory {
 pub(super) struct SurvivingMetadata {
     pub node: NodeId,
     pub catalogue: Catalogue,
-    pub users: Users,
     /// The term and index of the last entry in the controller's log.
     pub last_entry: (Term, RaftIndex),
 }
@@ -80,14 +79,13 @@ impl SurvivorDirectory {
         Ok(SurvivingMetadata {
             node: self.node,
             catalogue: catalogue.without_restoring().unwrap_or(catalogue),
-            users: replay.users().clone(),
             last_entry: log.last_entry(),
         })
     }
 
     /// Adds the replicas that an unfinished recovery in place has set aside. They may hold the only copy of a partition.
-    pub fn add_retained_replicas(&mut self, users: &Users) {
-        for (group, recovery) in users.recoveries().unfinished() {
+    pub fn add_retained_replicas(&mut self, catalogue: &Catalogue) {
+        for (group, recovery) in catalogue.recoveries.unfinished() {
             for replica in recovery.survivors.keys().filter(|id| id.node() == self.node) {
                 let directory = retained::directory(&self.path, *replica);
                 self.replicas.entry(group).or_default().push((*replica, directory));

@@ -363,7 +363,7 @@ fn note_first_copy(manifest: &Manifest, source: &KafkaBackupOptions) {
             "while Kafka's clients run, a transaction can be torn between partitions: stop them, and copy with --final last",
         );
     }
-    let topics = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
+    let topics = manifest.snapshot().map(|catalogue| catalogue.topics).unwrap_or_default();
     let factors = topics.iter().map(|(name, topic)| (name.as_str(), topic.replication_factor));
     if let Some(warning) = two_replicas_warning(factors) {
         eprintln!("warning: after a restore, {warning}");

@@ -123,7 +123,7 @@ fn check_groups(omitted: &[String]) -> Result<(), Failure> {
 /// Warns that `retention_age` may remove restored records. `names` holds each topic's name in the backup and in the
 /// cluster.
 fn note_retention(manifest: &Manifest, names: &[(TopicName, TopicName)]) {
-    let topics = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
+    let topics = manifest.snapshot().map(|catalogue| catalogue.topics).unwrap_or_default();
     let (setting, unlimited) = UNLIMITED[0];
     let has_age = |name: &TopicName| {
         let settings =
@@ -143,7 +143,7 @@ fn note_retention(manifest: &Manifest, names: &[(TopicName, TopicName)]) {
 
 /// Returns the topics that `--all-topics` selects.
 fn user_topics(manifest: &Manifest, is_forced: bool) -> Result<BTreeSet<TopicName>, Failure> {
-    let mut topics = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
+    let mut topics = manifest.snapshot().map(|catalogue| catalogue.topics).unwrap_or_default();
     let is_of_kafka = KafkaBackupKind::of(manifest).is_some();
     let mut left_out = Vec::new();
     topics.retain(|name, topic| {
@@ -160,5 +160,5 @@ fn user_topics(manifest: &Manifest, is_forced: bool) -> Result<BTreeSet<TopicNam
         false
     });
     notes::leave_out(&left_out, is_forced)?;
-    Ok(topics.into_keys().collect())
+    Ok(topics.keys().cloned().collect())
 }

@@ -193,7 +193,7 @@ impl RestoreArgs {
         if self.backup.is_none() {
             notes::check_later_attempt(store, &manifest).await?;
         }
-        let known = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
+        let known = manifest.snapshot().map(|catalogue| catalogue.topics).unwrap_or_default();
         if let Some(topic) = self.topic.iter().find(|name| !known.contains_key(*name)) {
             return Err(missing_topic_failure(store, &manifest, topic).await);
         }
@@ -233,8 +233,7 @@ impl RestoreArgs {
         }
         // Ignore an unreadable catalogue here, because `build` reports that error.
         let access = manifest.snapshot().ok();
-        let access =
-            access.map(|(old, users)| RestoredAccess::of(&old, &users, manifest.settings_access));
+        let access = access.map(|old| RestoredAccess::of(&old, manifest.settings_access));
         if self.no_retention {
             end_retention(&mut manifest).map_err(restore_failure)?;
         }

@@ -44,12 +44,12 @@ pub(super) fn topics_of_new_node(
 ) -> Result<Vec<(TopicName, TopicName)>, Failure> {
     let mut names = chosen.to_vec();
     if names.is_empty() {
-        let topics = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
+        let topics = manifest.snapshot().map(|catalogue| catalogue.topics).unwrap_or_default();
         if topics.contains_key(AUDIT_TOPIC) && KafkaBackupKind::of(manifest).is_some() {
             leave_out(&[taken_name(AUDIT_TOPIC)], is_forced)?;
-            names.extend(topics.into_keys().filter(|name| name.as_str() != AUDIT_TOPIC));
+            names.extend(topics.keys().filter(|name| name.as_str() != AUDIT_TOPIC).cloned());
         } else {
-            names.extend(topics.into_keys());
+            names.extend(topics.keys().cloned());
         }
     }
     Ok(names.into_iter().map(|name| (name.clone(), name)).collect())
@@ -110,7 +110,7 @@ pub(super) fn before_restore(
 }
 
 fn note_replication(manifest: &Manifest, names: &[(TopicName, TopicName)]) {
-    let topics = manifest.snapshot().map(|(catalogue, _)| catalogue.topics).unwrap_or_default();
+    let topics = manifest.snapshot().map(|catalogue| catalogue.topics).unwrap_or_default();
     let factors: Vec<(&str, u32)> = names
         .iter()
         .filter_map(|(from, name)| Some((name.as_str(), topics.get(from)?.replication_factor)))

@@ -14,7 +14,7 @@ pub(super) fn check_not_expired(
     now: Timestamp,
     is_failover: bool,
 ) -> Result<(), Failure> {
-    let Ok((catalogue, _)) = manifest.snapshot() else { return Ok(()) };
+    let Ok(catalogue) = manifest.snapshot() else { return Ok(()) };
     let newest = |partition: &Partition| partition.files.iter().filter_map(|it| it.newest()).max();
     let expires = |from: &TopicName| {
         let topic = catalogue.topics.get(from).filter(|topic| topic.settings.has_retention())?;
@@ -39,7 +39,7 @@ pub(super) fn check_not_expired(
 /// topic's name in the backup and its name after the restore.
 pub(super) fn note_over_limit(manifest: &Manifest, topics: &[(TopicName, TopicName)]) {
     // An unreadable catalogue can be ignored here, because the restore itself reports that error.
-    let Ok((catalogue, _)) = manifest.snapshot() else { return };
+    let Ok(catalogue) = manifest.snapshot() else { return };
     for (from, name) in topics {
         let topic = catalogue.topics.get(from).filter(|topic| topic.settings.has_retention());
         let Some(topic) = topic else { continue };

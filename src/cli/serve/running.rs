@@ -122,7 +122,7 @@ impl RunningNode<'_> {
                     SignalAction::ReopenFiles => info!(self.logger, "there are no log files to reopen"),
                 },
                 reason = &mut failed => {
-                    if node.cluster().control.is_given_up() {
+                    if node.cluster().control.image().is_given_up() {
                         return Err(given_up_failure());
                     }
                     crit!(self.logger, "the node gives up"; "reason" => &reason);

@@ -183,7 +183,7 @@ impl AlertEvaluator {
         let mut before = std::mem::take(watches);
         let mut found = Vec::new();
         let now = self.clock.monotonic();
-        let overrides = self.explainer.groups.view.leadership.conditions().overrides();
+        let overrides = self.explainer.groups.view.live.image.now().overrides.clone();
         for (topic, number, local) in self.metrics.partitions.all() {
             let (Some(partition), me) = (local.started(), local.plan.replica_id) else { continue };
             let mut sample = sample(partition, me, now);

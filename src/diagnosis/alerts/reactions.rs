@@ -66,7 +66,8 @@ impl AutomaticAlertAction for UnhealthyNodeLabeler {
             self.checker.hand_over(&catalogue);
         }
         let _ = self.label_updates.try_join_next();
-        if labels != me.labels && self.label_updates.is_empty() && self.control.has_loaded() {
+        if labels != me.labels && self.label_updates.is_empty() && self.control.image().has_loaded()
+        {
             let me = me.clone();
             let command = Command::Register(NodeReport {
                 uuid: me.uuid,

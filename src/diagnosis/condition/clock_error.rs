@@ -36,7 +36,7 @@ pub(super) async fn keep_saved(context: &SharedReplicaDeps, logger: &Logger) {
     let mut saved_ms = task::blocking(move || read(&reader)).await;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let Some(error_ms) = context.leadership.cluster_time().changed_error_ms(saved_ms) else {
+        let Some(error_ms) = context.live.time.changed_error_ms(saved_ms) else {
             continue;
         };
         let disk = Arc::clone(&context.disk);

@@ -91,7 +91,7 @@ impl NodeConditionMonitor {
     }
 
     fn conditions(&self) -> &NodeHealthTable {
-        self.context.leadership.conditions()
+        &self.context.live.conditions
     }
 
     async fn run(self, actors: ServingActors) {
@@ -168,20 +168,20 @@ impl NodeConditionMonitor {
             status.queue_memory = Some(MemoryPoolStatus::of(&self.context.memory.queue));
             status.services_memory = Some(MemoryPoolStatus::of(&self.context.memory.services));
             let (missing_links, is_not_serving) = self.compare_with_peers(&mut status, can_serve);
-            let is_starved = self.context.leadership.is_starved();
+            let is_starved = self.context.live.leaders.is_starved();
             let blocked = probes.observe(&self.context.shards, is_starved, now).await;
             condition.has_broken_link =
                 broken_link.observe(missing_links, now) || blocked.replication;
             // Report this at once, before the peers hand leaderships back to a node that has just started.
             let cannot_load = condition.failed_replicas.contains(&GroupId::CONTROLLER)
-                && !self.view.control.has_loaded();
+                && !self.view.control.image().has_loaded();
             condition.is_not_serving = not_serving.observe(is_not_serving, now)
                 || is_not_serving && cannot_load
                 || blocked.serving;
             // A stalled disk and a failed port make the node wait before it may lead again. So do undelivered entries,
             // which show only while it leads. The slow-disk alert has its own delay, and the other problems mostly have
             // a cause outside of the node.
-            let is_unhealthy = self.context.leadership.take_undelivered_entries()
+            let is_unhealthy = self.context.live.leaders.take_undelivered_entries()
                 || condition.is_disk_stalled
                 || condition.lacks_kafka_port();
             condition.is_on_probation = probation.observe(is_unhealthy, now);
@@ -251,7 +251,7 @@ impl NodeConditionMonitor {
             let members = snapshot.members().map(|(id, _)| id);
             status.connected_peers = members.filter(|id| self.view.peers.reaches(*id)).collect();
             status.serves_clients = can_serve
-                && self.view.control.has_loaded()
+                && self.view.control.image().has_loaded()
                 && self.view.gate.rejects_all().is_none();
             missing_links = peers::missing_links(me, status, &snapshot);
         }

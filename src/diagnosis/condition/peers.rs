@@ -2,7 +2,7 @@
 //! that all nodes share, such as a dead member or a controller without a majority, is no reason to hand over.
 
 use duramen_metadata::cluster::view::{ClusterSnapshot, NodeStatusReport};
-use duramen_model::NodeId;
+use duramen_model::{NodeId, is_majority};
 use std::time::Duration;
 
 /// The time for which a node must differ from its peers before it hands over. Nodes notice a shared problem, and its
@@ -64,7 +64,7 @@ pub(super) fn missing_links(
     for missing in others.filter(|id| !own.connected_peers.contains(id)) {
         let connected =
             peer_reports(own, snapshot).filter(|it| it.connected_peers.contains(&missing));
-        if 2 * connected.count() > peer_reports(own, snapshot).count() {
+        if is_majority(connected.count(), peer_reports(own, snapshot).count()) {
             links.to_any_node = true;
             links.to_serving_node |= !snapshot.node(missing).condition.is_not_serving;
         }

@@ -76,7 +76,7 @@ impl HealthCheck {
         catalogue: &Catalogue,
         snapshot: &ClusterSnapshot,
     ) -> BTreeMap<NodeId, Vec<String>> {
-        let own = self.groups.view.leadership.conditions().own_status();
+        let own = self.groups.view.live.conditions.own_status();
         let partitions = catalogue.partitions().map(|(group, ..)| group);
         let mut behind: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
         for group in partitions.chain([GroupId::CONTROLLER]) {
@@ -93,8 +93,8 @@ impl HealthCheck {
         let view = &self.groups.view;
         let mut problems = NodeHealthProblems {
             is_disk_full: self.space.is_full(),
-            is_time_disputed: view.leadership.cluster_time().is_disputed(),
-            is_disk_stalled: view.leadership.conditions().own().is_disk_stalled,
+            is_time_disputed: view.live.time.is_disputed(),
+            is_disk_stalled: view.live.conditions.own().is_disk_stalled,
             // An access policy that the node has yet to learn is not broken. It is reported as a cluster problem.
             is_policy_broken: view.gate.rejects_all().is_some() && view.gate.waits_for().is_none(),
             damaged: self.checker.facts().into_iter().map(|damage| damage.partition).collect(),
@@ -139,7 +139,7 @@ impl HealthCheck {
 
     /// Returns the problems that another member last reported about itself.
     fn reported_problems_of(&self, node: NodeId) -> NodeHealthProblems {
-        let condition = self.groups.view.leadership.conditions().of(node);
+        let condition = self.groups.view.live.conditions.of(node);
         NodeHealthProblems {
             is_disk_full: condition.is_disk_full,
             is_disk_stalled: condition.is_disk_stalled,

@@ -149,7 +149,7 @@ impl LocalGroupCoordinators {
         let SharedGroupCoordinatorsState { topics, hosts, topic_requested: wanted, logger, .. } =
             &*self.0;
         let mut catalogues = topics.control().watch();
-        let mut leaders = topics.groups.view.leadership.changes();
+        let mut leaders = topics.groups.view.live.leaders.changes();
         let mut cleaned = None;
         loop {
             let catalogue = catalogues.borrow_and_update().clone();
@@ -169,9 +169,9 @@ impl LocalGroupCoordinators {
     /// Returns the partitions of the internal topic that this node leads, with their terms.
     fn locally_led_partitions(&self, catalogue: &Catalogue) -> Vec<(TopicId, u32, Term)> {
         let Some((_, topic)) = self.topic(catalogue) else { return Vec::new() };
-        let leadership = &self.0.topics.groups.view.leadership;
+        let live = &self.0.topics.groups.view.live;
         let led = (0..topic.partitions.len() as u32).filter_map(|partition| {
-            let known = leadership.of(GroupId::partition_of(topic.id, partition))?;
+            let known = live.leaders.of(GroupId::partition_of(topic.id, partition))?;
             known.led_here.is_some().then_some((topic.id, partition, known.term))
         });
         led.collect()

@@ -344,19 +344,16 @@ impl QueueApi for WorkQueueService {
     }
 
     fn namespaces(&self) -> Result<Vec<Namespace>, QueueError> {
-        let all = || namespaces_in(&self.topics.control().catalogue());
-        self.hosts.has_loaded_catalogue().then(all).ok_or(QueueError::NotKnownYet)
+        let image = self.topics.control().image();
+        image.has_loaded().then(|| namespaces_in(&image)).ok_or(QueueError::NotKnownYet)
     }
 
     fn namespace(&self, requested_name: &str) -> Result<Namespace, QueueError> {
-        // Check whether the catalogue is current before reading it. In the other order, it could catch up in between,
-        // and a namespace that is missing from the stale copy would be reported as unknown.
-        let knows_all = self.hosts.has_loaded_catalogue();
-        let catalogue = self.topics.control().catalogue();
+        let catalogue = self.topics.control().image();
         let named = catalogue.topics.get_key_value(requested_name).and_then(namespace);
         match named.or_else(|| namespace_by_number(&catalogue, requested_name.parse().ok()?)) {
             Some(namespace) => Ok(namespace),
-            None if knows_all => Err(QueueError::UnknownNamespace),
+            None if catalogue.has_loaded() => Err(QueueError::UnknownNamespace),
             None => Err(QueueError::NotKnownYet),
         }
     }

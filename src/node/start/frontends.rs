@@ -58,7 +58,7 @@ impl NodeStartupDeps {
         cluster.usage_meter.get_or_init(|| PartitionUsageMeter {
             control: Arc::downgrade(&cluster.control),
             end_offsets: Arc::downgrade(&ends),
-            leadership: Arc::clone(&topics.groups.view.leadership),
+            live: Arc::clone(&topics.groups.view.live),
             clock: Arc::clone(&self.clock),
         });
         ends
@@ -93,7 +93,7 @@ impl NodeStartupDeps {
         PeerService::new(PeerServiceDeps {
             me: Arc::clone(&cluster.identity),
             inbox: Arc::clone(&self.partition_context.groups) as _,
-            leadership: Arc::clone(&self.partition_context.leadership),
+            live: Arc::clone(&self.partition_context.live),
             addresses: Arc::clone(&cluster.addresses),
             control: Arc::clone(&cluster.control),
             end_offsets: Arc::clone(&groups.end_offsets),

@@ -55,7 +55,7 @@ use crate::security::{AccessControlManager, peer_proof};
 use crate::tree::{NodeError, supervisor};
 use arc_swap::ArcSwapOption;
 use duramen_api::control::ControlApi;
-use duramen_api::leadership::Leadership;
+use duramen_api::live::LiveCluster;
 use duramen_api::observe::{LogLevelControl, ObserveApi};
 use duramen_api::presence::PresenceBoard;
 use duramen_frontends::dns::DnsFaults;
@@ -294,9 +294,9 @@ impl NodeStartupDeps {
         let spec = supervisor("node", Strategy::OneForOne, Exhausted::Quarantine, &settings);
         let root = Supervisor::new(spec, environment(&clock, seed, &logger, &hub, &crashes));
         let shards = NodeShardThreads::new(&root, &settings);
-        let leadership = Arc::new(Leadership::new(clock));
+        let live = Arc::new(LiveCluster::new(clock));
         // Certificates, traces and crash reports keep the machine's clock. All other components get the cluster's.
-        let clock = Arc::clone(leadership.cluster_time()) as Arc<dyn Clock>;
+        let clock = Arc::clone(&live.time) as Arc<dyn Clock>;
         let compactor = Compactor::spawn(&root);
         let peers = Arc::new(Peers::with_memory(memory.peers.clone()));
         let partition_context = SharedReplicaDeps {
@@ -317,7 +317,7 @@ impl NodeStartupDeps {
             shards,
             io_pool: Arc::new(io_pool),
             history: Arc::new(NodeHistoryState::new(
-                leadership.names().clone(),
+                live.image.clone(),
                 compactor,
                 memory.maintenance.clone(),
             )),
@@ -333,7 +333,7 @@ impl NodeStartupDeps {
             rollback: Arc::default(),
             ack_hold: Arc::default(),
             groups: Arc::<Groups>::default(),
-            leadership,
+            live,
             peer_sender: Arc::clone(&peers) as Arc<dyn PeerPost>,
             plugins: plugins::spawn(&root, &settings, &logger),
             tls: certificates.as_ref().map(|it| it.tls.client().expecting(ExpectedServer::Node)),
@@ -389,7 +389,7 @@ impl NodeStartupDeps {
     fn partitions(&self, is_mirror: bool) -> Result<Partitions, NodeError> {
         let context = self.partition_context.clone();
         let data_dir = Arc::clone(&self.data_dir);
-        context.leadership.cluster_time().set_former_error(clock_error::read(&context));
+        context.live.time.set_former_error(clock_error::read(&context));
         rollback::spawn(&self.root, &context)?;
         let partitions = Partitions::start_recorded(&self.root, context, data_dir)?;
         journal::spawn(&self.root, &partitions);
@@ -462,7 +462,13 @@ impl NodeStartupDeps {
         };
         let name = self.settings.node.shown_name();
         let rpc_addr = advertised_rpc(&self.settings, self.rpc_addr);
-        let control = ReadOnlyMirrorCatalogue::new(&plan, self.data_dir.node_id(), name, rpc_addr);
+        let control = ReadOnlyMirrorCatalogue::new(
+            &plan,
+            self.data_dir.node_id(),
+            name,
+            rpc_addr,
+            context.live.image.clone(),
+        );
         let control = Arc::new(control);
         let cluster = ClusterComponents::none(context, Arc::clone(&control) as Arc<dyn ControlApi>);
         let data_dir = Arc::clone(&self.data_dir);
@@ -482,7 +488,7 @@ impl NodeStartupDeps {
     fn view(&self, cluster: &ClusterComponents, access: &AccessControlManager) -> ClusterView {
         ClusterView {
             control: Arc::clone(&cluster.control),
-            leadership: Arc::clone(&self.partition_context.leadership),
+            live: Arc::clone(&self.partition_context.live),
             presence: cluster.presence.clone(),
             peers: Arc::clone(&self.peers) as _,
             gate: access.gate.clone(),
@@ -569,7 +575,7 @@ impl NodeStartupDeps {
     fn hand_over(&self) -> ShutdownLeadershipTransfer {
         ShutdownLeadershipTransfer {
             groups: Arc::clone(&self.partition_context.groups),
-            leadership: Arc::clone(&self.partition_context.leadership),
+            live: Arc::clone(&self.partition_context.live),
             kafka_connections: self.ports.connections("kafka"),
             logger: self.named_logger("node"),
         }
@@ -603,7 +609,6 @@ impl NodeStartupDeps {
             crashes: Arc::clone(&self.crashes),
             peers: Arc::clone(&self.peers),
             mirror_progress: copies,
-            names: context.leadership.names().clone(),
             cluster: self.view(cluster, access),
             tree: OnceLock::new(),
             certificates: self.certificates.clone(),

@@ -69,7 +69,7 @@ impl NodeStartupDeps {
             replicas: Arc::new(replicas),
             control: Arc::clone(control),
             backup_holds: history.backup_holds.clone(),
-            clock: Arc::clone(self.partition_context.leadership.cluster_time()),
+            clock: Arc::clone(&self.partition_context.live.time),
             logger: self.named_logger("node/tiering"),
         };
         let thread = ActorThread::Shard(Shard::new("duramen-tiering"));

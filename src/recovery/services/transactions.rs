@@ -18,6 +18,7 @@ use duramen_model::{GroupId, Offset, with_causes};
 use duramen_services::groups::partition_of_group;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -116,9 +117,9 @@ async fn abort_open(deps: &RecoveryDeps) -> Result<(), String> {
     let filter = TransactionFilter { phases: vec![TransactionPhase::Open], ..Default::default() };
     let mut open = list(deps, filter.clone()).await?;
     let mut is_done = open.len() <= LISTED_MAX;
-    let users = deps.control.users();
+    let recoveries = Arc::clone(&deps.control.catalogue().recoveries);
     let catalogue = deps.control.catalogue();
-    open.retain(|it| includes(it, &catalogue, |group| users.recoveries().is_frozen(group)));
+    open.retain(|it| includes(it, &catalogue, |group| recoveries.is_frozen(group)));
     for some in open.chunks(ABORTS_MAX) {
         let aborts = some.iter().map(|it| {
             deps.transactions.abort(
@@ -203,7 +204,7 @@ async fn report(
 pub(in crate::recovery) async fn finish(deps: &RecoveryDeps) {
     let catalogue = deps.control.catalogue();
     let recovered: BTreeSet<_> =
-        deps.control.users().recoveries().unfinished().map(|(group, _)| group).collect();
+        deps.control.catalogue().recoveries.unfinished().map(|(group, _)| group).collect();
     let may_have_orphans = catalogue.partitions().any(|(group, _, topic, _)| {
         recovered.contains(&group) && topic.internal() == Some(TRANSACTIONS_SERVICE)
     });

@@ -50,11 +50,7 @@ pub(super) fn run(bytes: &[u8]) {
 /// Checks what must hold for every catalogue that commands have produced.
 fn check_invariants(catalogue: &Catalogue) {
     assert_eq!(catalogue.fault(), None, "a catalogue that nobody could read again");
-    let record = CatalogueRecord::Snapshot {
-        catalogue: catalogue.clone(),
-        users: Default::default(),
-        at: Offset(7),
-    };
+    let record = CatalogueRecord::Snapshot { catalogue: catalogue.clone(), at: Offset(7) };
     assert_eq!(CatalogueRecord::decode(&record.encode()), Ok(record), "written down and read");
     for topic in catalogue.topics.values() {
         for (key, value) in &topic.settings.0 {
@@ -259,6 +255,5 @@ pub(super) fn placement_seeds() -> Vec<Vec<u8>> {
 
 fn snapshot_at(offset: u64) -> Vec<u8> {
     let catalogue = founded_catalogue();
-    let users = Default::default();
-    CatalogueRecord::Snapshot { catalogue, users, at: Offset(offset) }.encode().to_vec()
+    CatalogueRecord::Snapshot { catalogue, at: Offset(offset) }.encode().to_vec()
 }

@@ -8,6 +8,7 @@ use duramen_api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, NodeJoinRequest,
 };
 use duramen_api::groups::{self, GroupError, GroupRequest, GroupResponse, GroupsApi, ListedGroup};
+use duramen_api::image::ImageChannel;
 use duramen_api::keys::KeyValueTopicMetadata;
 use duramen_api::partition::{
     Ack, Chunk, LeaderHint, Partition, PartitionApi, PartitionStatus, PendingAck, ProduceError,
@@ -18,7 +19,7 @@ use duramen_api::topics::{
     TopicView, Topics, TopicsApi,
 };
 use duramen_frontends::kafka::fuzz::serve_stream;
-use duramen_metadata::cluster::{Catalogue, Command, OnBehalf, Outcome};
+use duramen_metadata::cluster::{Command, OnBehalf, Outcome};
 use duramen_model::{Durability, NodeId, Offset, Record, ReplicaId, Term, Timestamp};
 use duramen_ops::settings::Settings;
 use futures_util::future::BoxFuture;
@@ -280,12 +281,10 @@ fn refused<T: Send + 'static>() -> Answering<T> {
 }
 
 impl ControlApi for StubControllerAndCoordinator {
-    fn catalogue(&self) -> Arc<Catalogue> {
-        Arc::default()
-    }
-
-    fn watch(&self) -> watch::Receiver<Arc<Catalogue>> {
-        watch::channel(Arc::default()).1
+    fn images(&self) -> &ImageChannel {
+        static EMPTY: std::sync::LazyLock<ImageChannel> =
+            std::sync::LazyLock::new(ImageChannel::default);
+        &EMPTY
     }
 
     fn node(&self) -> Option<NodeId> {

@@ -246,7 +246,7 @@ fn a_leader_whose_disk_is_full_hands_over_and_is_left_out() {
         let disk = leader.sim_disk();
         cluster.until("the disk is known to be full", |_| {
             disk.set_capacity(disk.used_bytes() + reserve_bytes / 4 * 3);
-            leader.cluster().leadership.conditions().own().is_disk_full
+            leader.cluster().live.conditions.own().is_disk_full
         });
 
         let store = Store::in_memory().0;

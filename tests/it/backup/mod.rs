@@ -78,7 +78,7 @@ pub fn all_whole(store: &Store) -> Vec<String> {
 
 /// The partitions of a topic in a backup.
 fn partitions<'m>(manifest: &'m Manifest, topic: &str) -> Vec<&'m backup::Partition> {
-    let id = manifest.snapshot().unwrap().0.topics[&TopicName::new(topic).unwrap()].id;
+    let id = manifest.snapshot().unwrap().topics[&TopicName::new(topic).unwrap()].id;
     manifest.partitions.iter().filter(|partition| partition.topic == id).collect()
 }
 

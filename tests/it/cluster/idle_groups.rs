@@ -52,8 +52,8 @@ impl BlockedPromotion {
 
     fn report_learners_disk(&self, is_disk_stalled: bool) {
         let report = NodeSelfReportedHealth { is_disk_stalled, ..Default::default() };
-        let conditions = self.cluster.node(self.leader).cluster().leadership.conditions();
-        conditions.learn(NodeId(self.learner as u32), report);
+        let live = &self.cluster.node(self.leader).cluster().live;
+        live.conditions.learn(NodeId(self.learner as u32), report);
     }
 
     fn is_idle_with_learner(&self) -> bool {

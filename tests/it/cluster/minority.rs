@@ -45,9 +45,9 @@ fn isolate_during_find_coordinator(key_type: i8, topic: &str) {
     cluster.until_healthy();
     cluster.crash(3);
     cluster.until_settled();
-    let leadership = &cluster.node(1).cluster().leadership;
+    let live = &cluster.node(1).cluster().live;
     for partition in 0..8 {
-        leadership.learn(cluster.group(topic, partition), Term(1000), None);
+        live.leaders.learn(cluster.group(topic, partition), Term(1000), None);
     }
     let mut client = connect(&cluster);
     block_on(client.send(3, 0, &find));

@@ -102,7 +102,7 @@ fn the_command_empties_a_partition_only_with_its_flag_and_a_confirmation() {
         assert!(message.contains(&format!("repeat the command with {missing}")), "{message}");
         assert_eq!(refused.status.code(), Some(64));
     }
-    assert_eq!(cluster.node(1).cluster().control.users().recoveries().count, 0);
+    assert_eq!(cluster.node(1).cluster().control.catalogue().recoveries.count, 0);
 
     let done = report(&["--allow-empty", "--yes"]);
     assert_eq!(done["partitions"][0]["stage"], "reopened");

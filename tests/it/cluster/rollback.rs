@@ -30,7 +30,7 @@ fn after_losing_a_record(durability: Durability) -> (Cluster, TestNode) {
 
 fn until_out_of_service(node: &TestNode) {
     node.until("all replicas are quarantined", |node| {
-        let failed = &node.cluster().leadership.conditions().own().failed_replicas;
+        let failed = &node.cluster().live.conditions.own().failed_replicas;
         failed.contains(&GroupId::CONTROLLER)
             && ["log", "idle"].iter().all(|topic| {
                 let status = node.partition(topic, 0).describe();
@@ -46,8 +46,7 @@ fn a_rolled_back_node_never_votes_again() {
         let (mut cluster, node) = after_losing_a_record(Durability::Fsync);
         until_out_of_service(&node);
         cluster.until("the other nodes know", |cluster| {
-            cluster.node(1).cluster().leadership.conditions().of(NodeId(3)).failed_replicas.len()
-                >= 3
+            cluster.node(1).cluster().live.conditions.of(NodeId(3)).failed_replicas.len() >= 3
         });
         append(&cluster, "without the node");
 

@@ -55,7 +55,7 @@ fn propose(cluster: &Cluster, node: usize) -> PendingAck {
 
 fn until_nothing_is_led_by_the_sick_node(cluster: &Cluster) {
     cluster.until("the sick node leads nothing", |cluster| {
-        cluster.node(SICK).cluster().leadership.led_here().is_empty()
+        cluster.node(SICK).cluster().live.leaders.led_here().is_empty()
     });
 }
 
@@ -136,7 +136,7 @@ fn a_leader_whose_disk_stalls_keeps_leading_if_no_majority_exists_without_it() {
         let hold = disk.hold_syncs();
         let pending = propose(&cluster, SICK);
         cluster.until("the stall is known", |cluster| {
-            cluster.node(1).cluster().leadership.conditions().of(NodeId(3)).is_disk_stalled
+            cluster.node(1).cluster().live.conditions.of(NodeId(3)).is_disk_stalled
         });
         // Simulated time, in which a hand-over would have happened.
         std::thread::sleep(5 * STALL_AFTER);
@@ -289,7 +289,7 @@ fn a_leader_whose_reads_hang_hands_over_to_a_replica_that_can_read() {
             std::thread::spawn(move || block_on(partition.read_records(Offset(0), 1, 1024)));
         until_nothing_is_led_by_the_sick_node(&cluster);
         cluster.until("the stall is known", |cluster| {
-            cluster.node(1).cluster().leadership.conditions().of(NodeId(3)).is_disk_stalled
+            cluster.node(1).cluster().live.conditions.of(NodeId(3)).is_disk_stalled
         });
         let leader = cluster.node(cluster.leader_of(TOPIC, 0)).partition(TOPIC, 0);
         cluster.until("the new leader serves the record", |_| {

@@ -35,7 +35,8 @@ fn name_of(catalogue: &Catalogue, node: NodeId) -> &str {
 }
 
 fn assert_zones_are_minorities(cluster: &Cluster, catalogue: &Catalogue, group: GroupId) {
-    let led = cluster.nodes().filter_map(|(_, node)| node.cluster().leadership.of(group)?.led_here);
+    let led =
+        cluster.nodes().filter_map(|(_, node)| node.cluster().live.leaders.of(group)?.led_here);
     for members in led {
         for zone in ["a", "b", "c"] {
             let survives =

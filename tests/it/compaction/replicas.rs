@@ -142,7 +142,7 @@ fn copies_of_entries_and_of_cold_files_wait_for_their_quota_until_it_is_removed(
         let paying = if is_cold { new } else { old };
         printed(paying, "quota copies 2KiB", "");
         printed(old, "topic alter t --replication-factor 2", "");
-        let limiter = Arc::clone(paying.cluster().leadership.copies().limiter());
+        let limiter = Arc::clone(paying.cluster().live.copies.limiter());
         cluster.until("the copy waits", |_| limiter.delay(limiter.charge(0)).as_millis() > 500);
         assert!(new.partitions().get(TOPIC, 0).is_none_or(|it| it.high_watermark() < Offset(3)));
 

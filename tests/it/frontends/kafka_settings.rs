@@ -154,7 +154,7 @@ fn settings_read_back_as_given_also_after_a_restart() {
     assert!(!shown.contains("segment.bytes"), "{shown}");
     assert!(typed(&node, "topic alter t --set retention.ms=1").contains("set retention_age"));
     let node = node.stop().start();
-    node.until("it has read its catalogue", |node| node.cluster().control.has_loaded());
+    node.until("it has read its catalogue", |node| node.cluster().control.image().has_loaded());
     assert_eq!(Admin(node.kafka_addr()).read("t", false), format!("cleanup.policy=compact {rest}"));
 }
 

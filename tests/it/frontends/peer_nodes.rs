@@ -17,7 +17,8 @@ use duramen_api::control::{
 };
 use duramen_api::end_offsets::{EndOffsetsApi, EndOffsetsFuture};
 use duramen_api::groups::TopicPartition;
-use duramen_api::leadership::Leadership;
+use duramen_api::image::ImageChannel;
+use duramen_api::live::LiveCluster;
 use duramen_api::presence::PresenceBoard;
 use duramen_frontends::grpc::{PeerService, PeerServiceDeps, RpcLimits};
 use duramen_metadata::cluster::{
@@ -37,7 +38,6 @@ use std::future::ready;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
-use tokio::sync::watch;
 
 pub const N1: NodeId = NodeId(1);
 pub const N2: NodeId = NodeId(2);
@@ -49,7 +49,7 @@ pub fn logger() -> slog::Logger {
 
 /// The catalogue as all nodes of a test have it.
 #[derive(Debug, Clone)]
-pub struct Controller(pub Arc<watch::Sender<Arc<Catalogue>>>);
+pub struct Controller(pub ImageChannel);
 
 impl Controller {
     pub fn of_nodes(nodes: &[NodeId]) -> Self {
@@ -69,11 +69,15 @@ impl Controller {
             nodes: nodes.iter().map(|id| (*id, node(id))).collect(),
             ..Catalogue::default()
         };
-        Self(Arc::new(watch::Sender::new(Arc::new(catalogue))))
+        let images = ImageChannel::default();
+        images.publish_own(catalogue, N1);
+        Self(images)
     }
 
     pub fn alter(&self, alter: impl FnOnce(&mut Catalogue)) {
-        self.0.send_modify(|catalogue| alter(Arc::make_mut(catalogue)));
+        let mut catalogue = Catalogue::clone(&self.0.now());
+        alter(&mut catalogue);
+        self.0.publish_own(catalogue, N1);
     }
 
     pub fn moved(&self, node: NodeId, address: SocketAddr) {
@@ -82,16 +86,8 @@ impl Controller {
 }
 
 impl ControlApi for Controller {
-    fn catalogue(&self) -> Arc<Catalogue> {
-        self.0.borrow().clone()
-    }
-
-    fn watch(&self) -> watch::Receiver<Arc<Catalogue>> {
-        self.0.subscribe()
-    }
-
-    fn node(&self) -> Option<NodeId> {
-        Some(N1)
+    fn images(&self) -> &ImageChannel {
+        &self.0
     }
 
     fn leader(&self) -> Option<NodeId> {
@@ -191,7 +187,7 @@ impl EndOffsetsApi for Nowhere {
 pub struct Receiver {
     pub server: Server,
     pub arrived: Arc<Arrived>,
-    pub leadership: Arc<Leadership>,
+    pub live: Arc<LiveCluster>,
 }
 
 impl Receiver {
@@ -201,14 +197,14 @@ impl Receiver {
 
     pub fn start_with(me: LocalIdentity, controller: &Controller, limits: RpcLimits) -> Self {
         let arrived = Arc::<Arrived>::default();
-        let leadership = Arc::<Leadership>::default();
+        let live = Arc::<LiveCluster>::default();
         let control: Arc<dyn ControlApi> = Arc::new(controller.clone());
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         let node = me.node;
         let peer = PeerService::new(PeerServiceDeps {
             me: Arc::new(OnceLock::from(me)),
             inbox: Arc::clone(&arrived) as Arc<dyn PeerMessageInbox>,
-            leadership: Arc::clone(&leadership),
+            live: Arc::clone(&live),
             addresses: Arc::new(Addresses::new(Arc::clone(&control), PresenceBoard::default())),
             control,
             end_offsets: Arc::new(Nowhere),
@@ -221,7 +217,7 @@ impl Receiver {
         });
         let server = Server::start_on(socket, limits, Some(peer));
         controller.moved(node, server.address);
-        Self { server, arrived, leadership }
+        Self { server, arrived, live }
     }
 
     /// Ends at once, with all its connections.
@@ -235,7 +231,7 @@ impl Receiver {
 pub struct Sender {
     pub peers: Arc<Peers>,
     pub lost: Arc<Unreachable>,
-    pub leadership: Arc<Leadership>,
+    pub live: Arc<LiveCluster>,
     pub presence: PresenceBoard,
     pub tree: TreeHandle,
 }
@@ -251,13 +247,13 @@ impl Sender {
         let above = spawn_replicators(&root);
         let tree = root.start();
         let lost = Arc::<Unreachable>::default();
-        let leadership = Arc::<Leadership>::default();
+        let live = Arc::<LiveCluster>::default();
         let presence = PresenceBoard::default();
         let control = Arc::new(controller.clone());
         let parts = PeersParts {
             me: identity(N1),
             addresses: Arc::new(Addresses::new(control, presence.clone())),
-            leadership: Arc::clone(&leadership),
+            live: Arc::clone(&live),
             events: Arc::clone(&lost) as Arc<dyn PeerEvents>,
             options,
             tls: None,
@@ -265,7 +261,7 @@ impl Sender {
         };
         let peers = Arc::<Peers>::default();
         peers.set(&BTreeSet::from([to]), &above, &ActorThread::Control, &parts).await.unwrap();
-        Self { peers, lost, leadership, presence, tree }
+        Self { peers, lost, live, presence, tree }
     }
 
     /// Posts until the message is accepted: a connection that is being opened accepts nothing at first.

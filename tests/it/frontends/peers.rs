@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 
 #[test]
 fn messages_and_news_of_leaders_arrive_whole_and_in_order() {
@@ -38,17 +38,17 @@ fn messages_and_news_of_leaders_arrive_whole_and_in_order() {
         let receiver = Receiver::start(identity(N2), &controller);
         let sender = Sender::start(&controller, quick(), N2).await;
         let me = ReplicaId::new(N1, 1);
-        sender.leadership.leads_here(GroupId::LOG, Term(3), me, Arc::new(Membership::lone(me)));
+        sender.live.leaders.leads_here(GroupId::LOG, Term(3), me, Arc::new(Membership::lone(me)));
         let sent: Vec<PeerMessage> = (0..300).map(append).collect();
         for message in &sent {
             sender.post(N2, message).await;
         }
         until_async("all arrived", async || receiver.arrived.count() == sent.len()).await;
         assert_eq!(receiver.arrived.all(), sent);
-        let leader = || receiver.leadership.of(GroupId::LOG).and_then(|known| known.leader);
+        let leader = || receiver.live.leaders.of(GroupId::LOG).and_then(|known| known.leader);
         until_async("the leader is known", async || leader() == Some(me)).await;
         let me = ReplicaId::new(N1, 9);
-        sender.leadership.leads_here(GroupId::LOG, Term(4), me, Arc::new(Membership::lone(me)));
+        sender.live.leaders.leads_here(GroupId::LOG, Term(4), me, Arc::new(Membership::lone(me)));
         until_async("the next one is, too", async || leader() == Some(me)).await;
         until_async("nothing waits", async || {
             sender.reading("duramen_peer_queue_messages", N2) == 0
@@ -560,7 +560,7 @@ fn clients_however_many_lock_no_node_out() {
 
 #[test]
 fn a_node_uses_the_reported_address_of_a_peer_that_the_catalogue_lacks() {
-    let controller = Controller(Arc::new(watch::Sender::default()));
+    let controller = Controller(Default::default());
     let addresses = Addresses::new(Arc::new(controller.clone()), PresenceBoard::default());
     assert!(addresses.members().is_empty() && addresses.of(N1).is_none());
     let place = |node| NodeLocation {

@@ -547,7 +547,7 @@ fn crashes_of_all_parts_and_the_debug_forms_of_settings_hold_no_secret() {
         found >= 5
     });
     outputs.add_files(node.data_dir());
-    outputs.add("Debug of users", format!("{:?}", node.cluster().control.users()));
+    outputs.add("Debug of users", format!("{:?}", node.cluster().control.image()));
     drop(node);
     // A node that looks for others introduces itself to them, with the key.
     let seeking = TestNode::builder().settings(|settings| {

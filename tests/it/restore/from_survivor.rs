@@ -203,7 +203,8 @@ fn an_empty_directory_is_not_taken_for_the_store_by_recover_or_by_a_cluster_with
     let (code, text) = recover(stopped.data_dir(), &unused, &flags);
     assert!(code != 0 && text.contains("mount its disk"), "{text}");
     let new = empty.start();
-    let marker = |node: &TestNode| node.cluster().control.catalogue().store_marker().is_some();
+    let marker =
+        |node: &TestNode| node.cluster().control.catalogue().store_marker.as_deref().is_some();
     new.until("the objects are missed", |node| {
         tiering(node).is_some_and(|it| it.reason.contains("has no object of old/0"))
     });

@@ -14,8 +14,9 @@ fn nothing_goes_below_the_mount_point_of_a_missing_disk() {
     fs::create_dir(&point).unwrap();
     let url = point.to_str().unwrap().parse().unwrap();
     let node = TestNode::builder().settings(|settings| settings.store.url = Some(url)).start();
-    let marker =
-        |node: &TestNode| node.cluster().control.catalogue().store_marker().map(String::from);
+    let marker = |node: &TestNode| {
+        node.cluster().control.catalogue().store_marker.as_deref().map(String::from)
+    };
     let id = node.until_some("the store is marked", marker);
     let stopped = node.stop();
     fs::rename(&point, &disk).unwrap();
@@ -63,7 +64,7 @@ fn a_node_without_the_mount_does_not_mark_its_own_disk() {
         cluster.admit(cluster.builder().settings(|it| it.store.url = Some(url)).start());
     }
     cluster.node(2).until("a store is marked", |node| {
-        node.cluster().control.catalogue().store_marker().is_some()
+        node.cluster().control.catalogue().store_marker.as_deref().is_some()
     });
     assert_eq!([&own, &shared].map(|store| has(store.path(), "marker-")), [false, true]);
 }

@@ -27,7 +27,7 @@ struct Standing {
 fn standing(cluster: &Cluster) -> Standing {
     let groups = [GroupId::CONTROLLER, cluster.group(FIRST_TOPIC, 0)];
     let terms = groups.map(|group| {
-        let known = cluster.nodes().filter_map(|(_, node)| node.cluster().leadership.of(group));
+        let known = cluster.nodes().filter_map(|(_, node)| node.cluster().live.leaders.of(group));
         let term = known.map(|known| known.term).max().unwrap_or_default();
         (group, term, cluster.leader_now(group))
     });

@@ -74,7 +74,7 @@ pub async fn describe(
 ) -> DescribeUserScramCredentialsResponse {
     let all = match check_may_manage_users(session) {
         Ok(()) => {
-            let confirmed = users::read_confirmed_users(
+            let confirmed = users::confirm_catalogue(
                 &*session.app.control,
                 session.app.limits.request_deadline,
             );
@@ -84,7 +84,7 @@ pub async fn describe(
     };
     let (code, text) = code_and_text(&all);
     let response = DescribeUserScramCredentialsResponse::default();
-    let results = all.map_or_else(|_| Vec::new(), |all| descriptions(&all, &request));
+    let results = all.map_or_else(|_| Vec::new(), |all| descriptions(&all.users, &request));
     response.with_error_code(code).with_error_message(text).with_results(results)
 }
 

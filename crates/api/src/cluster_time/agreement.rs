@@ -166,7 +166,7 @@ impl ClockAgreement {
     /// Returns the origin of the cluster's time, given the sorted origins of the known clocks. A time that was agreed
     /// before changes only as far as a majority contradicts it.
     fn agree(&self, origins: &[i64], members: usize, now: LocalTime) -> Option<i64> {
-        let majority = members / 2 + 1;
+        let majority = duramen_model::majority(members);
         let of_peers = self.recent_peers(now).filter_map(|(_, clock)| clock.agreed_origin_ms);
         let known = self.agreed_origin_ms.or_else(|| of_peers.min());
         if origins.len() < majority {
@@ -227,7 +227,8 @@ fn bounds(origins: &[i64], count: usize) -> (i64, i64) {
 /// Returns the time on which the sorted clocks of a majority agree, when no node knows the cluster's time yet.
 fn first_agreement(origins: &[i64], members: usize) -> Option<i64> {
     // Half of the members are no minority, so they may set the time if they outnumber the other known clocks.
-    let (earliest, latest) = bounds(origins, members.div_ceil(2).max(origins.len() / 2 + 1));
+    let (earliest, latest) =
+        bounds(origins, members.div_ceil(2).max(duramen_model::majority(origins.len())));
     (earliest.abs_diff(latest) <= DISPUTE_MS_MIN).then_some(earliest)
 }
 

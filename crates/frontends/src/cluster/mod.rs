@@ -10,7 +10,7 @@ use duramen_api::cluster_observer::ClusterObserver;
 use duramen_api::cluster_time::WrongClock;
 use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_api::control::{ControlApi, ControlError, until_complete};
-use duramen_api::leadership::Leadership;
+use duramen_api::live::LiveCluster;
 use duramen_api::presence::{Connections, PresenceBoard, Seen};
 use duramen_api::topics::CATALOGUE_RETRY_AFTER;
 use duramen_client::wire::notes::notes;
@@ -41,7 +41,7 @@ pub const CATALOGUE_BEHIND: &str = "this node does not know all topics and nodes
 
 /// Waits briefly for a node that has just started to load its catalogue. Returns whether it is loaded.
 pub async fn wait_for_catalogue(control: &dyn ControlApi) -> bool {
-    control.has_loaded() || wait_briefly(until_complete(control)).await
+    control.image().has_loaded() || wait_briefly(until_complete(control)).await
 }
 
 /// Waits for `event` for up to `CATALOGUE_WAIT`, and returns whether it has happened.
@@ -93,7 +93,7 @@ pub struct ClusterView {
     /// The API for reading and changing the catalogue.
     pub control: Arc<dyn ControlApi>,
     /// The known leader of each Raft group.
-    pub leadership: Arc<Leadership>,
+    pub live: Arc<LiveCluster>,
     /// The liveness of the nodes according to gossip.
     pub presence: PresenceBoard,
     /// The connections to other nodes. They reveal a lost node earlier than gossip does.
@@ -111,7 +111,7 @@ impl ClusterView {
             let name = catalogue.node_name(clock.peer.unwrap_or(me));
             (clock, clock.sentence(&name, &catalogue.node_name(me)))
         };
-        self.leadership.cluster_time().wrong_clocks().into_iter().map(describe).collect()
+        self.live.time.wrong_clocks().into_iter().map(describe).collect()
     }
 
     fn observer<'v>(&'v self, catalogue: &'v Catalogue) -> ClusterObserver<'v> {
@@ -120,7 +120,7 @@ impl ClusterView {
             me: self.control.node(),
             gossip: self.presence.now(),
             connections: Some(&*self.peers),
-            reports: self.leadership.conditions(),
+            reports: &self.live.conditions,
         }
     }
 
@@ -152,7 +152,7 @@ impl ClusterView {
 
     /// Returns a Raft group's leader and term. The leader is `None` if it is unknown or disconnected from this node.
     pub fn leader(&self, group: GroupId) -> (Option<NodeId>, u64) {
-        let Some(known) = self.leadership.of(group) else { return (None, 0) };
+        let Some(known) = self.live.leaders.of(group) else { return (None, 0) };
         let leader = known.leader.map(|leader| leader.node());
         (leader.filter(|node| !self.peers.misses(*node)), known.term.0)
     }
@@ -168,7 +168,7 @@ impl ClusterView {
             return Ok(control.catalogue());
         }
         let reason = match self.control.leader() {
-            _ if self.control.joining().is_some() => "it is waiting to join",
+            _ if self.control.image().joining().is_some() => "it is waiting to join",
             None => "the controller has no known leader",
             Some(_) => "it is still loading them after startup",
         };
@@ -332,7 +332,7 @@ impl ClusterView {
             controller_voter: is_voter(catalogue, id),
             replicas: catalogue.hosted_by(id).count() as u32,
             leaders,
-            maintenance: self.leadership.conditions().of(id).is_in_maintenance,
+            maintenance: self.live.conditions.of(id).is_in_maintenance,
             progress: if is_leaving { describe_handover(catalogue, id) } else { String::new() },
         }
     }

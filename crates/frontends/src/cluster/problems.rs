@@ -75,7 +75,7 @@ impl ClusterView {
             )];
         }
         let mut problems = Vec::new();
-        if !self.control.has_loaded() {
+        if !self.control.image().has_loaded() {
             problems.push(not_ready(
                 "has not read all of its cluster's catalogue since it started: its view may be \
                  stale",
@@ -150,14 +150,13 @@ impl ClusterView {
             problems.push(partition_symptom(kind, "controller".into(), sentence));
         }
         let goals = catalogue.replica_goals();
-        let users = self.control.users();
         for (group, topic_name, topic, placement) in catalogue.partitions() {
             let mut add = |kind, what: String| {
                 let number = group.partition().map_or(0, |(_, number)| number);
                 let name = format!("{topic_name}/{number}");
                 of_partitions.push(PartitionProblem { kind, name, what });
             };
-            if users.recoveries().is_frozen(group) {
+            if catalogue.recoveries.is_frozen(group) {
                 add(
                     &NO_MAJORITY,
                     "no leader until `duramen cluster recover` has rebuilt it".into(),
@@ -216,8 +215,7 @@ impl ClusterView {
                  NODES` brings their partitions back",
             );
         }
-        let users = self.control.users();
-        let recoveries = users.recoveries();
+        let recoveries = &catalogue.recoveries;
         (!recoveries.is_running() && !recoveries.retained.is_empty()).then_some(
             "old replicas from a recovery use disk space: `duramen cluster recover --release` \
              deletes them",

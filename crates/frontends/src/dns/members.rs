@@ -124,7 +124,7 @@ impl ClusterDnsZone {
             (ClusterDnsName::Service(name), Some(directory)) => directory.find(name).is_some(),
             _ => true,
         };
-        is_known && self.control.has_loaded()
+        is_known && self.control.image().has_loaded()
     }
 
     fn nodes(&self) -> impl Iterator<Item = NodeEndpoint> {

@@ -20,7 +20,7 @@ use duramen_api::control::{
 use duramen_api::end_offsets::EndOffsetsApi;
 use duramen_api::groups::GroupsApi;
 use duramen_api::groups::TopicPartition;
-use duramen_api::leadership::Leadership;
+use duramen_api::live::LiveCluster;
 use duramen_api::presence::Duplicate;
 use duramen_api::replicas::PeerMessageInbox;
 use duramen_api::transactions::TransactionsApi;
@@ -82,7 +82,7 @@ pub struct PeerServiceDeps {
     /// Delivers messages to replicas.
     pub inbox: Arc<dyn PeerMessageInbox>,
     /// The known leaders of Raft groups, which are updated from the peers' frames.
-    pub leadership: Arc<Leadership>,
+    pub live: Arc<LiveCluster>,
     /// The nodes of the cluster and their addresses.
     pub addresses: Arc<Addresses>,
     /// The API for reading and changing the catalogue.
@@ -201,7 +201,7 @@ impl PeerService {
     /// code `NOT_FOUND`, because the peer interprets that code as its removal.
     fn removed_node_status(&self, node: NodeId) -> Status {
         let name = self.name(node);
-        if self.deps.control.users().recoveries().lost.contains_key(&node) {
+        if self.deps.control.catalogue().recoveries.lost.contains_key(&node) {
             let refusal = Refusal::not_found(format!("{name} was given up as lost"));
             return refusal.with_detailed_reason(DetailedReason::NodeGivenUp).into();
         }
@@ -264,19 +264,16 @@ impl PeerService {
         let wrong =
             |what: String| Status::invalid_argument(format!("{} sent {what}", self.name(from)));
         if let Some(clock) = frame.clock {
-            self.deps
-                .leadership
-                .cluster_time()
-                .learn(from, super::peer_condition::clock_from_pb(clock));
+            self.deps.live.time.learn(from, super::peer_condition::clock_from_pb(clock));
         }
         if let Some(report) = frame.condition {
-            self.deps.leadership.conditions().learn(from, super::peer_condition::from_pb(report));
+            self.deps.live.conditions.learn(from, super::peer_condition::from_pb(report));
         }
         if let Some(change) = frame.status {
             for group in super::peer_condition::apply_status_change(status, change) {
-                self.deps.leadership.learn_withdrawal(group, from);
+                self.deps.live.leaders.learn_withdrawal(group, from);
             }
-            self.deps.leadership.conditions().learn_status(from, status.clone());
+            self.deps.live.conditions.learn_status(from, status.clone());
         }
         if let Some(heartbeat) = frame.heartbeat {
             let heartbeat =
@@ -289,7 +286,7 @@ impl PeerService {
             let (Some(group), Some(replica)) = (group, replica) else {
                 return Err(wrong("a leader announcement for a replica on another node".into()));
             };
-            self.deps.leadership.learn(group, Term(leads.term), Some(replica));
+            self.deps.live.leaders.learn(group, Term(leads.term), Some(replica));
         }
         for message in frame.messages {
             let message = message_from_pb(message).map_err(|error| wrong(error.to_string()))?;

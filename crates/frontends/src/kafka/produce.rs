@@ -267,7 +267,7 @@ impl KafkaSession {
     fn partition_recovery(&self, topic: &RequestTopicRef, index: i32) -> Option<u32> {
         let id = self.app.control.catalogue().topics.get(topic.name().ok()?)?.id;
         let group = GroupId::partition_of(id, u32::try_from(index).ok()?);
-        Some(self.app.control.users().recoveries().partitions.get(&group.raw())?.recovery)
+        Some(self.app.control.catalogue().recoveries.partitions.get(&group.raw())?.recovery)
     }
 
     /// Enlists in the producer's transaction those partitions in which it has no open transaction yet. A single request
@@ -453,7 +453,7 @@ async fn wait_for_ack(
         Err(refusal) => Err(refusal),
     };
     if let Some(batch) = idempotent_batch {
-        batch.end(stored.as_mut().err(), Instant::now(), || control.users().recoveries().count);
+        batch.end(stored.as_mut().err(), Instant::now(), || control.catalogue().recoveries.count);
     }
     stored
 }

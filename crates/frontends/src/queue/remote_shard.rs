@@ -3,7 +3,6 @@
 use crate::peers::connection_pool::{PeerConnectionPool, with_topic_id};
 use crate::refusal::Refusal;
 use duramen_api::partition::LeaderHint;
-use duramen_api::queue::QueueApi;
 use duramen_client::wire::pb::duramen::v1::queue_client::QueueClient;
 use std::time::Duration;
 use tonic::metadata::MetadataValue;
@@ -16,8 +15,7 @@ const SHARD: &str = "duramen-shard";
 /// accompany the payloads.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
-/// Returns the queue shard that a forwarded request is for. The default is shard 0, because nodes of version 0.2 know
-/// only that shard and do not send the header.
+/// Returns the queue shard that a forwarded request is for.
 pub fn requested_shard(headers: &tonic::metadata::MetadataMap) -> u32 {
     let shard = headers.get(SHARD).and_then(|shard| shard.to_str().ok()?.parse::<u8>().ok());
     shard.map_or(0, u32::from)
@@ -26,7 +24,6 @@ pub fn requested_shard(headers: &tonic::metadata::MetadataMap) -> u32 {
 /// A client that forwards requests to a queue shard whose leader is another node.
 pub(super) struct RemoteQueueShard<'r> {
     pub links: &'r PeerConnectionPool,
-    pub queue: &'r dyn QueueApi,
     pub leader: LeaderHint,
     /// The id of the namespace's topic.
     pub namespace_id: u32,
@@ -43,8 +40,7 @@ impl RemoteQueueShard<'_> {
         request: Q,
         call: impl AsyncFnOnce(&mut QueueClient<Channel>, Request<Q>) -> Result<Response<A>, Status>,
     ) -> Result<A, Refusal> {
-        let Self { links, ref leader, namespace_id, shard, on_behalf_of, timeout: time, .. } =
-            *self;
+        let Self { links, ref leader, namespace_id, shard, on_behalf_of, timeout: time } = *self;
         let send = move |channel: Channel, mut request: Request<Q>| async move {
             request.metadata_mut().insert(SHARD, MetadataValue::from(shard));
             let mut client = QueueClient::new(channel)

@@ -62,10 +62,8 @@ impl QueueRouter {
             Some(links) => {
                 // The timeout must exceed `wait_max`, because the leader may itself hold the request for that long.
                 let time = 2 * self.wait_max;
-                let queue = &*self.queue;
                 Ok(Some(RemoteQueueShard {
                     links,
-                    queue,
                     leader,
                     namespace_id: scope.namespace.id,
                     shard,

@@ -1,16 +1,26 @@
 //! The catalogue: the cluster metadata that the controller's Raft group replicates. Every node has a full copy.
 
 use super::access::Access;
+use super::directory_token::DirectoryToken;
+use super::overrides::PlacementOverrides;
+use super::quotas::UserQuotas;
+use super::recovery::Recoveries;
+use super::revocations::Revocations;
 use super::shards::Shards;
+use super::topic_table::TopicTable;
+use super::users::Users;
 use duramen_model::{
-    Feature, GroupId, NodeId, NodeNames, NodeNotFound, Offset, PREVIOUS_PROTOCOL, ReplicaId, Term,
-    TopicId, TopicName, find_node,
+    Feature, GroupId, NodeId, NodeNames, NodeNotFound, Offset, PREVIOUS_PROTOCOL, ReplicaId,
+    TERM_STEP, Term, TopicId, TopicName, find_node,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
+use std::sync::Arc;
 
-/// The replicated metadata of a cluster, including its nodes, topics, replica placements and access policy.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+/// Everything that the controller's log decides. A copy shares its large parts with the original. `stored.rs` has the
+/// form in which it is written.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Catalogue {
     /// The cluster id, generated when the cluster was bootstrapped. Empty before that.
     pub cluster_id: String,
@@ -19,17 +29,30 @@ pub struct Catalogue {
     /// The nodes, including removed nodes, whose ids are never reused.
     pub nodes: BTreeMap<NodeId, Node>,
     /// The topics, by name.
-    pub topics: BTreeMap<TopicName, Topic>,
+    pub topics: TopicTable,
     /// The most recently assigned topic id.
     pub last_topic: u32,
     /// The highest replica incarnation assigned on any node.
     pub last_incarnation: u32,
     /// The members of the controller's own Raft group, as its leader last reported them.
-    #[serde(default)]
     pub controller: GroupMembers,
     /// The cluster's access policy, and whether it is enforced.
-    #[serde(default)]
-    pub access: Access,
+    pub access: Arc<Access>,
+    /// The users who authenticate with a password.
+    pub users: Arc<Users>,
+    pub quotas: Arc<UserQuotas>,
+    pub revocations: Arc<Revocations>,
+    /// The rate at which each node may copy records for new and lagging replicas.
+    pub copy_bytes_per_second: Option<NonZeroU64>,
+    /// An operator's moves and maintenance.
+    pub overrides: Arc<PlacementOverrides>,
+    pub recoveries: Arc<Recoveries>,
+    /// The newest token of each node's data directory.
+    pub directory_tokens: BTreeMap<NodeId, DirectoryToken>,
+    /// The id of the marker object that identifies the cluster's object store, once a node has stored one.
+    pub store_marker: Option<String>,
+    /// The highest id of a topic that existed before protocol 17, if the cluster is that old.
+    pub last_upgraded_topic: Option<TopicId>,
 }
 
 /// The members of a Raft group, as its leader reported them.
@@ -178,7 +201,7 @@ impl Catalogue {
 
     /// Returns the name of the topic with this id, unless the topic was deleted.
     pub fn topic_name(&self, number: TopicId) -> Option<&TopicName> {
-        self.topics.iter().find(|(_, topic)| topic.id == number).map(|(name, _)| name)
+        self.topics.by_id(number).map(|(name, _)| name)
     }
 
     /// Returns the replicas that are assigned to `node`.
@@ -203,7 +226,7 @@ impl Catalogue {
     /// controller.
     pub fn placement(&self, group: GroupId) -> Option<&Placement> {
         let (id, partition) = group.partition()?;
-        let topic = self.topics.values().find(|topic| topic.id == id)?;
+        let (_, topic) = self.topics.by_id(id)?;
         topic.partitions.get(partition as usize)
     }
 
@@ -214,7 +237,7 @@ impl Catalogue {
 
     /// Returns the number of partitions of all topics.
     pub fn partition_count(&self) -> usize {
-        self.topics.values().map(|topic| topic.partitions.len()).sum()
+        self.topics.partition_count()
     }
 
     /// Returns all partitions, each with its Raft group id, its topic and its placement.
@@ -229,7 +252,7 @@ impl Catalogue {
     /// Returns a partition's human-readable name, such as `orders/3`, or `controller` for the controller's group.
     pub fn name_of(&self, group: GroupId) -> String {
         let Some((id, partition)) = group.partition() else { return "controller".into() };
-        let topic = self.topics.iter().find(|(_, topic)| topic.id == id);
+        let topic = self.topics.by_id(id);
         topic.map_or_else(|| group.to_string(), |(name, _)| format!("{name}/{partition}"))
     }
 
@@ -281,6 +304,26 @@ impl Catalogue {
             |node: &Node| node.state != NodeState::Removed && node.protocol_max < PREVIOUS_PROTOCOL;
         let old = self.nodes.iter().filter(|(_, node)| is_old(node)).map(|(id, _)| *id);
         (self.is_founded() && self.protocol < PREVIOUS_PROTOCOL).then(|| old.collect())
+    }
+
+    /// Returns whether a topic may hold records from before protocol 17, because it existed at the upgrade or comes from a
+    /// backup. Returns `None` before that upgrade, and for an unknown topic.
+    pub fn is_upgraded_topic(&self, topic: TopicId) -> Option<bool> {
+        if !self.supports(Feature::UpgradedTopics) {
+            return None;
+        }
+        let first = GroupId::partition_of(topic, 0);
+        let term = self.placement(first)?.term;
+        // A recovery raises the term just as a restore does.
+        let recovered = self.recoveries.partitions.get(&first.raw());
+        let is_restored = recovered.map_or(term, |it| it.original_term).0 >= TERM_STEP;
+        Some(is_restored || Some(topic) <= self.last_upgraded_topic)
+    }
+
+    /// Returns the nodes that have not been removed.
+    pub fn members(&self) -> impl Iterator<Item = (NodeId, &Node)> {
+        let members = self.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
+        members.map(|(id, node)| (*id, node))
     }
 
     /// Returns the nodes that accept new replicas.

@@ -7,7 +7,6 @@
 
 use super::catalogue::{INTERNAL, TopicSettings};
 use super::command::Rejection;
-use super::hidden_settings::describes_cluster;
 use super::tiering::REMOTE_STORAGE;
 use super::topic_settings::{CLEANUP, CLEANUP_KEEP, has_no_effect};
 use duramen_model::Feature;
@@ -81,7 +80,6 @@ impl TopicSettings {
     #[must_use]
     pub fn for_replica(&self, replication_factor: u32, protocol: u32) -> Self {
         let mut settings = self.clone();
-        settings.0.retain(|key, _| !describes_cluster(key));
         if Feature::ColdFiles.is_in(protocol) && self.asks_compaction() {
             settings.0.insert(MAY_COMPACT.into(), "true".into());
         }

@@ -2,7 +2,7 @@
 //! setting exactly if that majority is large enough.
 
 use super::{Catalogue, Command, Rejection, TopicSettings};
-use duramen_model::Feature;
+use duramen_model::{Feature, majority};
 
 pub(super) const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 /// The setting of a replica that holds [`TopicSettings::copies_min`], if that is above one.
@@ -10,7 +10,7 @@ pub(super) const COPIES_MIN: &str = "copies_min";
 
 /// Returns the number of replicas that have a record when a group of `voters` acknowledges it.
 pub const fn acknowledged_copies(voters: u32) -> u32 {
-    voters / 2 + 1
+    majority(voters as usize) as u32
 }
 
 impl TopicSettings {

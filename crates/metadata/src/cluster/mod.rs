@@ -26,9 +26,11 @@ mod replay;
 mod restoring;
 pub mod revocations;
 mod shards;
+mod stored;
 mod tables;
 mod tiering;
 mod topic_settings;
+mod topic_table;
 mod users;
 pub mod view;
 mod voters;
@@ -71,6 +73,7 @@ pub use topic_settings::{
     CLEANUP, CLEANUP_KEEP, CLEANUP_NONE, MESSAGE_BYTES_MAX, RENAMED, RecordRules, has_no_effect,
     is_topic_only, kafka_settings, native_setting_name,
 };
+pub use topic_table::{PlacementMut, TopicMut, TopicTable};
 pub use users::{SEED_BYTES, USERS_MAX, User, UserChange, Users, check_user_name};
 pub use voters::{controller_group, controller_members};
 

@@ -1,7 +1,7 @@
 //! The fixed rule by which the catalogue places new partitions, and the limits of placement.
 
 use super::catalogue::{Catalogue, Node, NodeState, Placement, ReplicaState};
-use duramen_model::{GroupId, NodeId, ReplicaId};
+use duramen_model::{GroupId, NodeId, ReplicaId, is_majority};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The maximum number of voters in the controller's group. More voters would make the group slower, not safer.
@@ -17,7 +17,7 @@ pub fn lost_without(catalogue: &Catalogue, node: NodeId, alive: &BTreeSet<NodeId
     let is_lost = |voters: &[ReplicaId]| {
         let left =
             voters.iter().filter(|voter| voter.node() != node && alive.contains(&voter.node()));
-        voters.iter().any(|voter| voter.node() == node) && left.count() < majority(voters.len())
+        voters.iter().any(|voter| voter.node() == node) && !is_majority(left.count(), voters.len())
     };
     let controller = is_lost(&catalogue.controller.voters).then_some(GroupId::CONTROLLER);
     // Partitions that are being restored do not count, because their records can be copied from the backup again.
@@ -27,44 +27,71 @@ pub fn lost_without(catalogue: &Catalogue, node: NodeId, alive: &BTreeSet<NodeId
     controller.into_iter().chain(partitions.map(|(group, ..)| group)).collect()
 }
 
-pub(super) fn majority(voters: usize) -> usize {
-    voters / 2 + 1
-}
-
 /// The numbers of replicas and leaders on each node. The placement decisions of this type must never change between
 /// releases, because [`Catalogue::apply`] repeats them whenever it replays the creation of a partition.
-pub(super) struct NodeLoads {
-    replicas: BTreeMap<NodeId, usize>,
-    leaders: BTreeMap<NodeId, usize>,
-    pub joining: Vec<NodeId>,
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct NodeLoads(BTreeMap<NodeId, NodeLoad>);
+
+/// One node's counts. Only `leaving` includes the replicas that are being removed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct NodeLoad {
+    replicas: usize,
+    leaders: usize,
+    joining: usize,
+    leaving: usize,
 }
 
 impl NodeLoads {
-    pub fn of(catalogue: &Catalogue) -> Self {
-        let mut loads =
-            Self { replicas: BTreeMap::new(), leaders: BTreeMap::new(), joining: Vec::new() };
-        for (.., placement) in catalogue.partitions() {
-            for (place, replica) in placement.staying().enumerate() {
-                loads.add(replica.id.node(), place == 0);
+    pub fn add_placement(&mut self, placement: &Placement) {
+        self.count(placement, |count| *count += 1);
+    }
+
+    pub fn remove_placement(&mut self, placement: &Placement) {
+        self.count(placement, |count| *count -= 1);
+    }
+
+    fn count(&mut self, placement: &Placement, change: impl Fn(&mut usize)) {
+        let mut is_first = true;
+        for replica in &placement.replicas {
+            let load = self.0.entry(replica.id.node()).or_default();
+            if replica.state == ReplicaState::Leaving {
+                change(&mut load.leaving);
+            } else {
+                change(&mut load.replicas);
+                if std::mem::take(&mut is_first) {
+                    change(&mut load.leaders);
+                }
                 if replica.state == ReplicaState::Joining {
-                    loads.joining.push(replica.id.node());
+                    change(&mut load.joining);
                 }
             }
+            if *load == NodeLoad::default() {
+                self.0.remove(&replica.id.node());
+            }
         }
-        loads
     }
 
     pub fn add(&mut self, node: NodeId, is_first: bool) {
-        *self.replicas.entry(node).or_default() += 1;
-        *self.leaders.entry(node).or_default() += usize::from(is_first);
+        let load = self.0.entry(node).or_default();
+        load.replicas += 1;
+        load.leaders += usize::from(is_first);
     }
 
     pub fn replicas(&self, node: NodeId) -> usize {
-        self.replicas.get(&node).copied().unwrap_or_default()
+        self.0.get(&node).map_or(0, |load| load.replicas)
     }
 
     pub fn leaders(&self, node: NodeId) -> usize {
-        self.leaders.get(&node).copied().unwrap_or_default()
+        self.0.get(&node).map_or(0, |load| load.leaders)
+    }
+
+    /// Returns the number of joining replicas on each node.
+    pub fn joining(&self) -> impl Iterator<Item = (NodeId, usize)> {
+        self.0.iter().map(|(node, load)| (*node, load.joining))
+    }
+
+    pub fn has_moving_replicas(&self) -> bool {
+        self.0.values().any(|load| load.joining + load.leaving > 0)
     }
 
     /// Chooses the best of `nodes` for an additional replica, preferring first a different rack and then the least

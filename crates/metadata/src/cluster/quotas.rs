@@ -1,12 +1,9 @@
-//! Quotas on the bytes per second that each user may write and read at one node. They are stored with the [`Users`].
-//!
-//! [`Users`]: super::Users
+//! Quotas on the bytes per second that each user may write and read at one node.
 
-use super::catalogue::Catalogue;
 use super::command::{Rejection, RejectionKind};
 use crate::access::is_subject;
+use duramen_model::DetailedReason;
 use duramen_model::released_texts::{NO_DEFAULT_QUOTA, NO_QUOTA};
-use duramen_model::{DetailedReason, Feature};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -131,16 +128,6 @@ impl fmt::Display for QuotaChange {
     }
 }
 
-impl Catalogue {
-    /// Checks that all nodes can store quotas. This is also called before a change is proposed.
-    ///
-    /// # Errors
-    /// Fails if the cluster's protocol version is too old for quotas.
-    pub fn check_stores_quotas(&self) -> Result<(), Rejection> {
-        self.check_stores("quotas", Feature::Quotas)
-    }
-}
-
 impl UserQuotas {
     pub fn is_empty(&self) -> bool {
         self.default.is_empty() && self.by_name.is_empty()
@@ -213,9 +200,9 @@ pub(super) mod tests {
     use super::RateChange::{Keep, Remove, Set};
     use super::*;
     use crate::cluster::{
-        CatalogueLogReplayer, CatalogueRecord, OnBehalf, RecordReplayOutcome, Users,
+        Catalogue, CatalogueLogReplayer, CatalogueRecord, OnBehalf, RecordReplayOutcome,
     };
-    use duramen_model::Offset;
+    use duramen_model::{Feature, Offset};
 
     fn alter(user: Option<&str>, write: RateChange, read: RateChange) -> QuotaChange {
         QuotaChange::Alter { user: user.map(Into::into), write, read }
@@ -255,14 +242,18 @@ pub(super) mod tests {
         assert!(quotas.are_valid());
     }
 
-    pub fn snapshot(protocol: u32, users: &Users) -> bytes::Bytes {
-        let catalogue = Catalogue { cluster_id: "c".into(), protocol, ..Catalogue::default() };
-        CatalogueRecord::Snapshot { catalogue, users: users.clone(), at: Offset(5) }.encode()
+    pub fn snapshot(protocol: u32, facts: &Catalogue) -> bytes::Bytes {
+        let catalogue = Catalogue { cluster_id: "c".into(), protocol, ..facts.clone() };
+        CatalogueRecord::Snapshot { catalogue, at: Offset(5) }.encode()
     }
 
-    pub fn replay(protocol: u32, users: &Users) -> CatalogueLogReplayer {
+    pub fn stored(replay: &CatalogueLogReplayer) -> &Catalogue {
+        replay.catalogue().unwrap()
+    }
+
+    pub fn replay(protocol: u32, facts: &Catalogue) -> CatalogueLogReplayer {
         let mut replay = CatalogueLogReplayer::from(Offset(5));
-        replay.apply_record(Offset(5), &snapshot(protocol, users)).unwrap();
+        replay.apply_record(Offset(5), &snapshot(protocol, facts)).unwrap();
         replay
     }
 
@@ -276,7 +267,7 @@ pub(super) mod tests {
             }
         };
         let set = alter(Some("ada"), Set(5), Keep);
-        let none = Users::default();
+        let none = Catalogue::default();
         let early =
             rejection(&mut replay(Feature::Quotas.since() - 1, &none), set.clone(), None).unwrap();
         assert!(early.message.contains("finish-upgrade"), "{early}");
@@ -284,12 +275,12 @@ pub(super) mod tests {
         let eve = Some(OnBehalf { subject: Some("eve".into()), always: true });
         assert_eq!(rejection(&mut first, set.clone(), eve).unwrap().kind, RejectionKind::Denied);
         assert_eq!(rejection(&mut first, set, None), None);
-        let second = replay(Feature::Quotas.since(), first.users());
-        assert_eq!(second.users().quotas().rate("ada", Flow::Write), Some(5));
+        let second = replay(Feature::Quotas.since(), stored(&first));
+        assert_eq!(stored(&second).quotas.rate("ada", Flow::Write), Some(5));
         // A snapshot without quotas must omit the `quotas` field, because older nodes cannot read it.
         let delete = QuotaChange::Delete { user: Some("ada".into()) };
         assert_eq!(rejection(&mut first, delete, None), None);
-        let written = snapshot(Feature::Quotas.since(), first.users());
+        let written = snapshot(Feature::Quotas.since(), stored(&first));
         assert!(!String::from_utf8_lossy(&written).contains("quotas"));
     }
 }

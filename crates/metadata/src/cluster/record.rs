@@ -4,16 +4,19 @@
 use super::access::OnBehalf;
 use super::catalogue::Catalogue;
 use super::command::{Command, Outcome, Rejection};
+use super::options::OptionChange;
 use super::quotas::QuotaChange;
-use super::users::{UserChange, Users};
+use super::stored::{StoredCatalogue, StoredUsers};
+use super::users::UserChange;
 use bytes::Bytes;
 use duramen_model::{NodeId, Offset};
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 
 pub use duramen_model::{PROTOCOL, PROTOCOL_MIN};
 
 /// The format version of the records that this release writes.
-pub(super) const FORMAT: u32 = 1;
+const FORMAT: u32 = 1;
 /// The maximum size of a record. Larger records are not parsed.
 const BYTES_MAX: usize = 32 << 20;
 /// The maximum number of unreachable nodes that a command record may list in its `absent` field.
@@ -41,12 +44,16 @@ pub enum CatalogueRecord {
         /// The client that requested the change.
         by: Option<OnBehalf>,
     },
+    /// A change of an option of the cluster.
+    Options {
+        change: OptionChange,
+        /// The client that requested the change.
+        by: Option<OnBehalf>,
+    },
     /// A snapshot of the whole catalogue, which makes earlier records unnecessary.
     Snapshot {
         /// The catalogue that results from applying all earlier records.
         catalogue: Catalogue,
-        /// The user accounts that result from applying all earlier records.
-        users: Users,
         /// The offset at which this snapshot was expected to be appended. A snapshot stored at any other offset is
         /// ignored, because it lacks the commands that were appended in the meantime.
         at: Offset,
@@ -94,36 +101,35 @@ struct RecordFormatVersion {
 }
 
 /// The serialized form of a record. It is flat because `serde(flatten)` cannot read maps with numeric keys.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct SerializedCatalogueRecord<C, S> {
+struct SerializedCatalogueRecord<'r> {
     v: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
-    command: Option<C>,
+    command: Option<Cow<'r, Command>>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     absent: Vec<NodeId>,
     #[serde(skip_serializing_if = "Option::is_none")]
     by: Option<OnBehalf>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    snapshot: Option<S>,
+    snapshot: Option<StoredCatalogue>,
     #[serde(skip_serializing_if = "Option::is_none")]
     at: Option<Offset>,
     #[serde(skip_serializing_if = "Option::is_none")]
     user_change: Option<UserChange>,
     #[serde(skip_serializing_if = "Option::is_none")]
     quota_change: Option<QuotaChange>,
-    /// The users in a snapshot. Older nodes cannot read this field, so it is omitted until there has been a user.
     #[serde(skip_serializing_if = "Option::is_none")]
-    users: Option<Users>,
+    option_change: Option<OptionChange>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    users: Option<StoredUsers>,
 }
 
-pub(super) fn json(value: &impl Serialize) -> Bytes {
+fn json(value: &impl Serialize) -> Bytes {
     serde_json::to_vec(value).expect("plain values whose keys are strings or numbers").into()
 }
 
-pub(super) fn read<T: for<'a> Deserialize<'a>>(
-    bytes: &[u8],
-) -> Result<T, CatalogueRecordDecodeError> {
+fn read<T: for<'a> Deserialize<'a>>(bytes: &[u8]) -> Result<T, CatalogueRecordDecodeError> {
     let unknown =
         |reason: String| CatalogueRecordDecodeError::Unknown { bytes: bytes.len(), reason };
     if bytes.len() > BYTES_MAX {
@@ -141,39 +147,32 @@ pub(super) fn read<T: for<'a> Deserialize<'a>>(
 }
 
 impl CatalogueRecord {
+    /// Returns the client that requested the change, or `None` if a node issued it.
+    pub fn requested_by(&self) -> Option<&OnBehalf> {
+        match self {
+            Self::Command { by, .. }
+            | Self::Users { by, .. }
+            | Self::Quota { by, .. }
+            | Self::Options { by, .. } => by.as_ref(),
+            Self::Snapshot { .. } => None,
+        }
+    }
+
     /// Encodes the record.
     pub fn encode(&self) -> Bytes {
-        let (command, absent, by, snapshot, at, user_change, quota_change, users) =
-            Default::default();
-        let mut written = SerializedCatalogueRecord {
-            v: FORMAT,
-            command,
-            absent,
-            by,
-            snapshot,
-            at,
-            user_change,
-            quota_change,
-            users,
-        };
+        let by = self.requested_by().cloned();
+        let mut written = SerializedCatalogueRecord { v: FORMAT, by, ..Default::default() };
         match self {
-            Self::Command { command, absent, by } => {
-                written.command = Some(command);
-                written.absent = absent.clone();
-                written.by.clone_from(by);
+            Self::Command { command, absent, .. } => {
+                written.command = Some(Cow::Borrowed(command));
+                written.absent.clone_from(absent);
             }
-            Self::Users { change, by } => {
-                written.user_change = Some(change.clone());
-                written.by = by.clone();
-            }
-            Self::Quota { change, by } => {
-                written.quota_change = Some(change.clone());
-                written.by = by.clone();
-            }
-            Self::Snapshot { catalogue, users, at } => {
-                written.users = (*users != Users::default()).then(|| users.clone());
-                written.snapshot = Some(catalogue);
-                written.at = Some(*at);
+            Self::Users { change, .. } => written.user_change = Some(change.clone()),
+            Self::Quota { change, .. } => written.quota_change = Some(change.clone()),
+            Self::Options { change, .. } => written.option_change = Some(change.clone()),
+            Self::Snapshot { catalogue, at } => {
+                let (snapshot, users) = catalogue.to_stored();
+                (written.snapshot, written.users, written.at) = (Some(snapshot), users, Some(*at));
             }
         }
         json(&written)
@@ -188,39 +187,35 @@ impl CatalogueRecord {
             bytes: bytes.len(),
             reason: reason.to_owned(),
         };
-        let SerializedCatalogueRecord {
-            v: _,
-            command,
-            absent,
-            by,
-            snapshot,
-            at,
-            user_change,
-            quota_change,
-            users,
-        } = read(bytes)?;
-        match (command, user_change, snapshot, at) {
-            (None, None, None, None) if users.is_none() => quota_change
-                .map(|change| Self::Quota { change, by })
-                .ok_or_else(|| unknown("neither a command nor a snapshot")),
-            _ if quota_change.is_some() => Err(unknown("more than one change")),
-            (Some(_), None, None, None) if absent.len() > ABSENT_MAX => {
-                Err(unknown("too many absent nodes"))
+        let stored: SerializedCatalogueRecord<'_> = read(bytes)?;
+        let SerializedCatalogueRecord { absent, by, at, users, .. } = stored;
+        if absent.len() > ABSENT_MAX {
+            return Err(unknown("too many absent nodes"));
+        }
+        let is_change = at.is_none() && users.is_none();
+        let changes =
+            (stored.command, stored.user_change, stored.quota_change, stored.option_change);
+        match (changes, stored.snapshot, at) {
+            ((Some(command), None, None, None), None, _) if is_change => {
+                Ok(Self::Command { command: command.into_owned(), absent, by })
             }
-            (Some(command), None, None, None) if users.is_none() => {
-                Ok(Self::Command { command, absent, by })
+            ((None, Some(change), None, None), None, _) if is_change => {
+                Ok(Self::Users { change, by })
             }
-            (None, Some(change), None, None) if users.is_none() => Ok(Self::Users { change, by }),
-            (None, None, Some(snapshot), Some(at)) if by.is_none() => {
-                let catalogue: Catalogue = snapshot;
-                let users = users.unwrap_or_default();
+            ((None, None, Some(change), None), None, _) if is_change => {
+                Ok(Self::Quota { change, by })
+            }
+            ((None, None, None, Some(change)), None, _) if is_change => {
+                Ok(Self::Options { change, by })
+            }
+            ((None, None, None, None), Some(snapshot), Some(at)) if by.is_none() => {
+                let catalogue = Catalogue::from_stored(snapshot, users);
                 match catalogue.fault() {
                     Some(fault) => Err(unknown(&fault)),
-                    None if !users.are_valid() => Err(unknown("the users are invalid")),
-                    None => Ok(Self::Snapshot { catalogue, users, at }),
+                    None => Ok(Self::Snapshot { catalogue, at }),
                 }
             }
-            _ => Err(unknown("neither a command nor a snapshot")),
+            _ => Err(unknown("neither one change nor a snapshot")),
         }
     }
 }

@@ -1,14 +1,12 @@
 //! Builds the catalogue by replaying the controller's log, either from its beginning or from a snapshot record.
 
-use super::access::OnBehalf;
 use super::catalogue::Catalogue;
 use super::command::{Outcome, Rejection};
-use super::options::{ControllerRecord, OptionChange};
 use super::record::{CatalogueRecord, CatalogueRecordDecodeError};
-use super::users::Users;
 use crate::access::{ANYONE, Action};
 use crate::{coverage_point, knob};
-use duramen_model::{Disposition, Offset};
+use duramen_model::{Disposition, Feature, Offset};
+use std::sync::Arc;
 
 /// The number of commands after which a new snapshot of the catalogue is written.
 const SNAPSHOT_COMMANDS: u64 = 1_000;
@@ -20,7 +18,6 @@ const SNAPSHOT_BYTES: u64 = 1 << 20;
 pub struct CatalogueLogReplayer {
     /// The catalogue built so far. If the log does not start at offset 0, this is `None` until the first snapshot.
     catalogue: Option<Catalogue>,
-    users: Users,
     next: Offset,
     /// The offset of the newest valid snapshot. A snapshot is invalid if another record reached the log after the
     /// snapshot was taken but before it was appended.
@@ -80,25 +77,12 @@ impl CatalogueLogReplayer {
     /// Creates a replay that reads the controller's log from the offset `start`.
     pub fn from(start: Offset) -> Self {
         let catalogue = (start == Offset(0)).then(Catalogue::default);
-        Self {
-            catalogue,
-            users: Users::default(),
-            next: start,
-            snapshot_offset: None,
-            commands: 0,
-            bytes: 0,
-        }
+        Self { catalogue, next: start, snapshot_offset: None, commands: 0, bytes: 0 }
     }
 
     /// Returns the catalogue built from the records before [`CatalogueLogReplayer::next`], or `None` if it is not known yet.
     pub fn catalogue(&self) -> Option<&Catalogue> {
         self.catalogue.as_ref()
-    }
-
-    /// Returns the users as of the records before [`CatalogueLogReplayer::next`]. They are complete only once the catalogue
-    /// is known.
-    pub fn users(&self) -> &Users {
-        &self.users
     }
 
     /// Returns the offset of the next record to apply.
@@ -123,91 +107,33 @@ impl CatalogueLogReplayer {
         if offset != self.next {
             return Err(ReplayError::Gap { expected: self.next, found: offset });
         }
-        let decoded = ControllerRecord::decode(record)
+        let decoded = CatalogueRecord::decode(record)
             .map_err(|source| ReplayError::Record { offset, source })?;
-        let decoded = match decoded {
-            ControllerRecord::Catalogue(decoded) => decoded,
-            ControllerRecord::Options { change, by } => {
-                self.next = offset.next();
-                return Ok(self.apply_option(&change, by.as_ref(), record.len()));
-            }
-        };
-        let folded = match (decoded, &mut self.catalogue) {
-            (CatalogueRecord::Command { command, absent, by }, Some(catalogue)) => {
-                self.commands += 1;
-                self.bytes += record.len() as u64;
-                let authorized = by.map_or(Ok(()), |by| {
-                    catalogue.access.authorize_command(&by, &command, catalogue.protocol)
-                });
-                let outcome = authorized
-                    .and_then(|()| self.users.recoveries().check_command(catalogue, &command))
-                    .and_then(|()| catalogue.apply_avoiding(&command, &absent));
-                if outcome.is_ok() {
-                    self.users.follow_command(catalogue, &command);
-                }
-                RecordReplayOutcome::Applied(outcome)
-            }
-            (CatalogueRecord::Users { change, by }, Some(catalogue)) => {
-                self.commands += 1;
-                self.bytes += record.len() as u64;
-                let authorized =
-                    by.map_or(Ok(()), |by| catalogue.access.check(&by, Action::Admin, ANYONE));
-                let allowed = authorized.and_then(|()| catalogue.check_stores_users());
-                RecordReplayOutcome::Applied(
-                    allowed.and_then(|()| self.users.apply(&change)).map(|()| Outcome::Done),
-                )
-            }
-            (CatalogueRecord::Quota { change, by }, Some(catalogue)) => {
-                self.commands += 1;
-                self.bytes += record.len() as u64;
-                let authorized =
-                    by.map_or(Ok(()), |by| catalogue.access.check(&by, Action::Admin, ANYONE));
-                let allowed = authorized.and_then(|()| catalogue.check_stores_quotas());
-                RecordReplayOutcome::Applied(
-                    allowed.and_then(|()| self.users.apply_quota(&change)).map(|()| Outcome::Done),
-                )
-            }
-            (
-                CatalogueRecord::Command { .. }
-                | CatalogueRecord::Users { .. }
-                | CatalogueRecord::Quota { .. },
-                None,
-            ) => RecordReplayOutcome::Skipped,
+        let outcome = match (decoded, &mut self.catalogue) {
             (CatalogueRecord::Snapshot { at, .. }, _) if at != offset => {
                 RecordReplayOutcome::Skipped
             }
-            (CatalogueRecord::Snapshot { catalogue, users, .. }, Some(ours))
-                if catalogue != *ours || users != self.users =>
-            {
+            (CatalogueRecord::Snapshot { catalogue, .. }, Some(ours)) if catalogue != *ours => {
                 return Err(ReplayError::Diverged { offset });
             }
-            (CatalogueRecord::Snapshot { catalogue, users, .. }, _) => {
-                coverage_point!("controller.started-from-snapshot", self.catalogue.is_none());
-                self.users = users;
-                self.catalogue = Some(catalogue);
+            (CatalogueRecord::Snapshot { catalogue, .. }, ours) => {
+                coverage_point!("controller.started-from-snapshot", ours.is_none());
+                // An equal catalogue stays, because it shares its topics with the published one.
+                ours.get_or_insert(catalogue);
                 self.snapshot_offset = Some(offset);
                 self.commands = 0;
                 self.bytes = 0;
                 RecordReplayOutcome::Skipped
             }
+            (_, None) => RecordReplayOutcome::Skipped,
+            (change, Some(catalogue)) => {
+                self.commands += 1;
+                self.bytes += record.len() as u64;
+                RecordReplayOutcome::Applied(catalogue.apply_change(&change))
+            }
         };
         self.next = offset.next();
-        Ok(folded)
-    }
-
-    fn apply_option(
-        &mut self,
-        change: &OptionChange,
-        by: Option<&OnBehalf>,
-        record_bytes: usize,
-    ) -> RecordReplayOutcome {
-        let Some(catalogue) = &mut self.catalogue else { return RecordReplayOutcome::Skipped };
-        self.commands += 1;
-        self.bytes += record_bytes as u64;
-        let authorized = by.map_or(Ok(()), |by| catalogue.access.check(by, Action::Admin, ANYONE));
-        let allowed = authorized.and_then(|()| change.check_protocol(catalogue));
-        let applied = allowed.and_then(|()| self.users.apply_option(catalogue, change));
-        RecordReplayOutcome::Applied(applied.map(|()| Outcome::Done))
+        Ok(outcome)
     }
 
     /// Returns a snapshot record if enough commands have been applied since the last snapshot.
@@ -215,10 +141,55 @@ impl CatalogueLogReplayer {
         let catalogue = self.catalogue.as_ref()?;
         let commands_max = knob!("controller.snapshot-commands", SNAPSHOT_COMMANDS, [8, 30]);
         let is_due = self.commands >= commands_max || self.bytes >= SNAPSHOT_BYTES;
-        is_due.then(|| CatalogueRecord::Snapshot {
-            catalogue: catalogue.clone(),
-            users: self.users.clone(),
-            at: self.next,
-        })
+        is_due.then(|| CatalogueRecord::Snapshot { catalogue: catalogue.clone(), at: self.next })
+    }
+}
+
+impl Catalogue {
+    /// Checks that all nodes can read a record. This runs both before the record is proposed and when it is applied.
+    ///
+    /// # Errors
+    /// Fails if the record needs a newer protocol version than the cluster has.
+    pub fn check_readable(&self, record: &CatalogueRecord) -> Result<(), Rejection> {
+        match record {
+            CatalogueRecord::Command { command, .. } => self.check_protocol(command),
+            CatalogueRecord::Users { .. } => self.check_stores("users", Feature::Users),
+            CatalogueRecord::Quota { .. } => self.check_stores("quotas", Feature::Quotas),
+            CatalogueRecord::Options { change, .. } => change.check_protocol(self),
+            CatalogueRecord::Snapshot { .. } => Ok(()),
+        }
+    }
+
+    /// Authorizes and applies a change. A rejected change has no effect.
+    fn apply_change(&mut self, record: &CatalogueRecord) -> Result<Outcome, Rejection> {
+        if let CatalogueRecord::Command { command, absent, by } = record {
+            by.iter()
+                .try_for_each(|by| self.access.authorize_command(by, command, self.protocol))?;
+            self.recoveries.check_command(self, command)?;
+            let outcome = self.apply_avoiding(command, absent)?;
+            if !self.overrides.is_empty() {
+                let has_changed = self.change_overrides(|overrides, catalogue| {
+                    overrides.follow_command(catalogue, command)
+                });
+                self.count_change(has_changed);
+            }
+            return Ok(outcome);
+        }
+        if let Some(by) = record.requested_by() {
+            self.access.check(by, Action::Admin, ANYONE)?;
+        }
+        self.check_readable(record)?;
+        match record {
+            CatalogueRecord::Users { change, .. } => {
+                Arc::make_mut(&mut self.users).apply(change)?
+            }
+            CatalogueRecord::Quota { change, .. } => {
+                let has_changed = Arc::make_mut(&mut self.quotas).apply(change)?;
+                self.count_change(has_changed);
+            }
+            CatalogueRecord::Options { change, .. } => self.apply_option(change)?,
+            CatalogueRecord::Command { .. } | CatalogueRecord::Snapshot { .. } => {}
+        }
+        Ok(Outcome::Done)
     }
 }

@@ -14,10 +14,9 @@ use super::catalogue::{
 };
 use super::command::{Outcome, Rejection, RejectionKind};
 use super::hidden_settings::describes_cluster;
-use super::placement::majority;
 use super::tables::TABLE_PARTITIONS;
 use crate::injected::{InjectedBug, is_injected};
-use duramen_model::{NodeId, Offset, ReplicaId, TERM_STEP, Term, TopicId, TopicName};
+use duramen_model::{NodeId, Offset, ReplicaId, TERM_STEP, Term, TopicId, TopicName, is_majority};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -84,7 +83,7 @@ impl Placement {
         let voters: Vec<_> = self.voters().collect();
         let others = voters.iter().filter(|voter| voter.node() != node).count();
         let is_founder = self.founders.iter().any(|founder| founder.node() == node);
-        others < majority(voters.len()) && (is_founder || others < voters.len())
+        !is_majority(others, voters.len()) && (is_founder || others < voters.len())
     }
 }
 
@@ -96,7 +95,7 @@ fn restore_abandoned() -> Rejection {
 impl Catalogue {
     /// Returns the topics that are hidden while they are being restored, each with the name of its backup.
     pub fn restoring(&self) -> impl Iterator<Item = (&TopicName, &Topic, &str)> {
-        let topics = self.topics.iter();
+        let topics = self.topics.restoring();
         topics.filter_map(|(name, topic)| Some((name, topic, topic.settings.restoring()?)))
     }
 
@@ -107,14 +106,16 @@ impl Catalogue {
             return None;
         }
         let mut visible = self.clone();
-        visible.topics.retain(|_, topic| topic.settings.restoring().is_none());
+        for (name, _) in self.topics.restoring() {
+            visible.topics.remove(name);
+        }
         Some(visible)
     }
 
     /// Returns whether a majority of the partition's desired replicas have its records.
     pub fn is_replicated(&self, topic: &Topic, placement: &Placement) -> bool {
         let wanted = self.active_nodes().count().min(topic.replication_factor as usize);
-        placement.replicas.iter().filter(|it| it.state == ReplicaState::Member).count() > wanted / 2
+        is_majority(placement.nodes_in(ReplicaState::Member).count(), wanted)
     }
 
     /// Returns whether a restored partition is replicated well enough to be shown to clients. It must have all its
@@ -133,7 +134,7 @@ impl Catalogue {
         let wanted = (members.len() + others.len()).min(topic.replication_factor as usize);
         let running = members.iter().filter(|node| alive.contains(node)).count();
         members.len() >= wanted
-            || (running > wanted / 2 && !others.iter().any(|node| alive.contains(node)))
+            || (is_majority(running, wanted) && !others.iter().any(|node| alive.contains(node)))
     }
 
     /// Checks that `name` is not the name of a topic that is being restored.
@@ -212,8 +213,7 @@ impl Catalogue {
         if self.nodes.get(&node).is_none_or(|known| known.state != NodeState::Active) {
             return Err(not_now(format!("{} accepts no replicas", self.node_name(node))));
         }
-        let topic =
-            self.topics.values_mut().find(|it| it.id == topic).ok_or_else(restore_abandoned)?;
+        let mut topic = self.topics.by_id_mut(topic).ok_or_else(restore_abandoned)?;
         let is_hidden = topic.settings.restoring().is_some();
         let placement =
             topic.partitions.get_mut(partition as usize).ok_or_else(restore_abandoned)?;
@@ -234,13 +234,15 @@ impl Catalogue {
     /// Resets each partition under restore that would lose its majority without `node`. All replicas of such a
     /// partition are removed, so that the restore copies its records again.
     pub(super) fn unfill_without(&mut self, node: NodeId) {
-        let hidden = self.topics.values_mut().filter(|it| it.settings.restoring().is_some());
-        for placement in hidden.flat_map(|topic| &mut topic.partitions) {
-            if placement.depends_on(node) {
+        self.topics.update_all(|_, topic| {
+            let is_hidden = topic.settings.restoring().is_some();
+            for placement in
+                topic.partitions.iter_mut().filter(|it| is_hidden && it.depends_on(node))
+            {
                 let term = Term(placement.term.0 + TERMS_SKIPPED);
                 *placement = Placement { term, ..Placement::default() };
             }
-        }
+        });
     }
 
     fn finish_restore(&mut self, topics: &[TopicId]) -> Result<(), Rejection> {
@@ -253,8 +255,10 @@ impl Catalogue {
                 return Err(not_now(format!("{name}/{number} does not have its replicas yet")));
             }
         }
-        for topic in self.topics.values_mut().filter(|topic| topics.contains(&topic.id)) {
-            topic.settings.0.remove(RESTORING);
+        for id in topics {
+            if let Some(mut topic) = self.topics.by_id_mut(*id) {
+                topic.settings.0.remove(RESTORING);
+            }
         }
         Ok(())
     }

@@ -47,7 +47,7 @@ impl Catalogue {
         topic.shards().check_resize(name, active)?;
         let partitions = active.max(topic.partitions.len() as u32);
         self.alter_topic(name, Some(partitions), None, &TopicSettings::default(), absent)?;
-        if let Some(topic) = self.topics.get_mut(name) {
+        if let Some(mut topic) = self.topics.get_mut(name) {
             let used = used.max(active);
             let generation = generation.saturating_add(1);
             topic.resized = Some(Shards { keyed, active, used, generation });
@@ -58,8 +58,8 @@ impl Catalogue {
     /// Takes a queue shard out of use after its leader has reported it as drained. The report is ignored if the
     /// namespace was resized after `generation`, because the shard may then have accepted new messages.
     pub(super) fn retire_shard(&mut self, id: TopicId, shard: u32, generation: u64) -> Outcome {
-        let topic = self.topics.values_mut().find(|topic| topic.id == id);
-        if let Some(shards) = topic.and_then(|topic| topic.resized.as_mut())
+        let mut topic = self.topics.by_id_mut(id);
+        if let Some(shards) = topic.as_mut().and_then(|topic| topic.resized.as_mut())
             && shards.generation == generation
             && shards.next_to_retire() == Some(shard)
         {
@@ -108,11 +108,12 @@ mod tests {
         let node: NodeReport = serde_json::from_value(node).unwrap();
         let mut catalogue = Catalogue::default();
         catalogue.apply(&Command::Found { cluster_id: "c".into(), node }).unwrap();
-        let (name, topic) = catalogue.topics.iter_mut().next().unwrap();
+        let name = catalogue.topics.keys().next().unwrap().clone();
+        let mut topic = catalogue.topics.get_mut(&name).unwrap();
         topic.settings.0.insert(INTERNAL.into(), "queue".into());
         topic.partitions.push(Placement::default());
-        let name = name.clone();
-        let topic = topic.id;
+        drop(topic);
+        let topic = catalogue.topics[&name].id;
         let resize = |shards| Command::ResizeNamespace { name: name.clone(), shards };
         let retire = |shard, generation| Command::RetireShard { topic, shard, generation };
         assert_eq!(catalogue.apply(&resize(4)).unwrap_err().kind, RejectionKind::NotNow);

@@ -225,7 +225,7 @@ impl TopicSettings {
         {
             after.0.insert(CLEANUP.into(), CLEANUP_DELETE.into());
         }
-        after.update_hidden(self, changes, protocol);
+        after.update_hidden(changes, protocol);
         after
     }
 }

@@ -1,19 +1,15 @@
-//! The users that authenticate with a password. They are stored in the controller's log and its snapshots. They are
-//! kept out of [`Catalogue`], because every component of a node may read and display the catalogue.
+//! The users that authenticate with a password. Their keys never appear in `Debug` output.
 
 use super::catalogue::Catalogue;
-use super::command::{Command, Rejection, RejectionKind};
-use super::options::{ClusterOptions, OptionChange};
-use super::quotas::{QuotaChange, UserQuotas};
-use super::recovery::Recoveries;
+use super::command::{Rejection, RejectionKind};
 use crate::access::is_subject;
 use crate::access::scram::{SaltedKeys, Scram, SecretBytes};
 use duramen_model::released_texts::NO_USER;
-use duramen_model::{DetailedReason, Feature, GroupId, Offset};
+use duramen_model::{DetailedReason, Feature};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::ops::Range;
+use std::sync::Arc;
 
 /// The maximum number of users in a cluster. All users must fit into one record of the controller's log.
 pub const USERS_MAX: usize = 1_000;
@@ -21,21 +17,14 @@ pub const USERS_MAX: usize = 1_000;
 pub const SEED_BYTES: usize = 32;
 
 /// The users of a cluster who authenticate with a password, and their stored credentials.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Users {
-    /// A counter that increases with every change.
+    /// A counter that increases with every change of a user, a quota or an option, because snapshots store one for all.
     pub generation: u64,
     /// The secret from which all nodes derive the same decoy salt for an unknown user name, so that a login attempt
     /// does not reveal whether the user exists. It is set when the first user is created.
-    seed: SecretBytes,
+    pub(super) seed: SecretBytes,
     pub by_name: BTreeMap<String, User>,
-    /// The users' quotas. The field is not serialized while it is empty, because older nodes cannot read it.
-    #[serde(default, skip_serializing_if = "UserQuotas::is_empty")]
-    quotas: UserQuotas,
-    /// The cluster's options, which are likewise omitted while none is set.
-    #[serde(default, skip_serializing_if = "ClusterOptions::is_default")]
-    options: Box<ClusterOptions>,
 }
 
 /// The stored credentials of a user who authenticates with a password.
@@ -95,12 +84,12 @@ pub fn check_user_name(name: &str) -> Result<(), Rejection> {
 }
 
 impl Catalogue {
-    /// Checks that all nodes can store users. This is also called before a change is proposed.
-    ///
-    /// # Errors
-    /// Fails if the cluster's protocol version is too old for users.
-    pub fn check_stores_users(&self) -> Result<(), Rejection> {
-        self.check_stores("users", Feature::Users)
+    /// Raises [`Users::generation`] if a quota or an option has changed.
+    pub(super) fn count_change(&mut self, has_changed: bool) {
+        if has_changed {
+            let users = Arc::make_mut(&mut self.users);
+            users.generation = users.generation.saturating_add(1);
+        }
     }
 
     /// Checks that the cluster's protocol has `feature`, which is needed to store `what`.
@@ -175,53 +164,6 @@ impl Users {
         Ok(())
     }
 
-    /// Returns all quotas, including those of clients that authenticate without a password.
-    pub fn quotas(&self) -> &UserQuotas {
-        &self.quotas
-    }
-
-    pub(super) fn apply_quota(&mut self, change: &QuotaChange) -> Result<(), Rejection> {
-        let has_changed = self.quotas.apply(change)?;
-        self.generation = self.generation.saturating_add(has_changed.into());
-        Ok(())
-    }
-
-    pub fn options(&self) -> &ClusterOptions {
-        &self.options
-    }
-
-    pub fn recoveries(&self) -> &Recoveries {
-        &self.options.recoveries
-    }
-
-    /// Returns the users and options that a cluster restored from this one starts with.
-    #[must_use]
-    pub fn for_new_cluster(&self) -> Self {
-        Self { options: Box::new(self.options.for_new_cluster()), ..self.clone() }
-    }
-
-    /// Records offsets that a recovery has skipped, for a cluster that is being built.
-    pub fn inherit_gap(&mut self, group: GroupId, gap: Range<Offset>) {
-        self.options.recoveries.inherited_gaps.entry(group.raw()).or_default().push(gap);
-        self.generation += 1;
-    }
-
-    pub(super) fn apply_option(
-        &mut self,
-        catalogue: &mut Catalogue,
-        change: &OptionChange,
-    ) -> Result<(), Rejection> {
-        let has_changed = self.options.apply(catalogue, change)?;
-        self.generation = self.generation.saturating_add(has_changed.into());
-        Ok(())
-    }
-
-    /// Updates the options after a command that the catalogue has accepted.
-    pub(super) fn follow_command(&mut self, catalogue: &Catalogue, command: &Command) {
-        let has_changed = self.options.overrides.follow_command(catalogue, command);
-        self.generation = self.generation.saturating_add(has_changed.into());
-    }
-
     /// Returns whether a sequence of valid changes could have produced these users.
     pub(super) fn are_valid(&self) -> bool {
         let is_possible = |(name, user): (&String, &User)| {
@@ -230,9 +172,7 @@ impl Users {
                 && altered(&[], &[], &user.keys)
                     .is_ok_and(|keys| !keys.is_empty() && keys == user.keys)
         };
-        self.by_name.len() <= USERS_MAX
-            && self.by_name.iter().all(is_possible)
-            && self.quotas.are_valid()
+        self.by_name.len() <= USERS_MAX && self.by_name.iter().all(is_possible)
     }
 }
 
@@ -261,7 +201,6 @@ fn altered(
 mod tests {
     use super::*;
     use crate::cluster::{CatalogueLogReplayer, CatalogueRecord, OnBehalf, RecordReplayOutcome};
-    use duramen_model::Offset;
 
     fn set(name: &str, mechanism: Scram, version: u8) -> UserChange {
         let salted = mechanism.salted_password(&[version], b"salt", 1);
@@ -292,17 +231,7 @@ mod tests {
         }
     }
 
-    /// Returns a catalogue replayer that starts from a snapshot with this protocol version and these users.
-    fn replay(protocol: u32, users: &Users) -> CatalogueLogReplayer {
-        let catalogue = Catalogue { cluster_id: "c".into(), protocol, ..Catalogue::default() };
-        let users = users.clone();
-        let at = Offset(5);
-        let mut replay = CatalogueLogReplayer::from(at);
-        replay
-            .apply_record(at, &CatalogueRecord::Snapshot { catalogue, users, at }.encode())
-            .unwrap();
-        replay
-    }
+    use crate::cluster::quotas::tests::{replay, stored};
 
     #[test]
     fn users_need_the_protocol_and_the_permission_and_are_in_snapshots() {
@@ -313,14 +242,14 @@ mod tests {
                 RecordReplayOutcome::Skipped => panic!("a change is applied or rejected"),
             }
         };
-        let early =
-            rejection(&mut replay(Feature::Users.since() - 1, &Users::default()), None).unwrap();
+        let early = rejection(&mut replay(Feature::Users.since() - 1, &Catalogue::default()), None)
+            .unwrap();
         assert!(early.message.contains("finish-upgrade"), "{early}");
-        let mut first = replay(Feature::Users.since(), &Users::default());
+        let mut first = replay(Feature::Users.since(), &Catalogue::default());
         let eve = OnBehalf { subject: Some("eve".into()), always: true };
         assert_eq!(rejection(&mut first, Some(eve)).unwrap().kind, RejectionKind::Denied);
         assert_eq!(rejection(&mut first, None), None);
-        assert_eq!(first.users().by_name.len(), 1);
-        assert_eq!(replay(Feature::Users.since(), first.users()).users(), first.users());
+        assert_eq!(stored(&first).users.by_name.len(), 1);
+        assert_eq!(stored(&replay(Feature::Users.since(), stored(&first))), stored(&first));
     }
 }

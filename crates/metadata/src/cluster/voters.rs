@@ -2,10 +2,10 @@
 //! Every other node is a learner, because each node reads the catalogue from its own replica.
 
 use super::catalogue::{Catalogue, NodeState};
-use super::placement::{CLUSTER_NODES_MAX, CONTROLLER_VOTERS_MAX, majority, rack};
+use super::placement::{CLUSTER_NODES_MAX, CONTROLLER_VOTERS_MAX, rack};
 use super::view::ClusterSnapshot;
 use crate::injected::{InjectedBug, is_injected};
-use duramen_model::{GroupId, NodeId, ReplicaId};
+use duramen_model::{GroupId, NodeId, ReplicaId, majority};
 use std::collections::BTreeMap;
 
 /// The size of the smallest group that can lose a voter.

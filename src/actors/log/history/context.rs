@@ -3,7 +3,7 @@
 
 use crate::actors::compactor::Compactor;
 use bytes::Bytes;
-use duramen_api::names::NodeNameLookup;
+use duramen_api::image::ImageChannel;
 use duramen_model::memory::MemoryPool;
 use duramen_model::{GroupId, NodeId, TopicId};
 use futures_util::future::BoxFuture;
@@ -50,7 +50,7 @@ pub(crate) struct NodeHistoryState {
     /// The pool that compaction runs charge for their key maps.
     pub memory: MemoryPool,
     pub backup_holds: RetentionHoldCounter,
-    pub names: NodeNameLookup,
+    pub image: ImageChannel,
     /// Access to the rest of the cluster. The reference is weak to avoid a cycle, because the cluster's components own
     /// the replicas, which own this context.
     peers: OnceLock<Weak<dyn ColdFilePeerClient>>,
@@ -59,8 +59,8 @@ pub(crate) struct NodeHistoryState {
 }
 
 impl NodeHistoryState {
-    pub fn new(names: NodeNameLookup, compactor: Compactor, memory: MemoryPool) -> Self {
-        Self { compactor: Some(compactor), memory, names, ..Self::default() }
+    pub fn new(image: ImageChannel, compactor: Compactor, memory: MemoryPool) -> Self {
+        Self { compactor: Some(compactor), memory, image, ..Self::default() }
     }
 
     pub fn connect(&self, peers: Weak<dyn ColdFilePeerClient>) {

@@ -58,7 +58,7 @@ impl ColdFileCopyTask {
             Err(ColdFileCopyInterruption::Cancelled) => ColdFileCopyOutcome::Cancelled,
             Err(ColdFileCopyInterruption::FetchFailed(why)) => ColdFileCopyOutcome::Unsent(why),
             Err(ColdFileCopyInterruption::Failed(error)) => {
-                let name = self.session.node().names.of(self.source.node);
+                let name = self.session.node().image.now().node_name(self.source.node);
                 let what = format!("the copy of cold files from {name}");
                 ColdFileCopyOutcome::Failed(self.session.report_failure(&what, &error))
             }
@@ -86,7 +86,7 @@ impl ColdFileCopyTask {
             done_bytes += file.bytes;
         }
         info!(self.session.worker.plan.logger, "copied the leader's cold files";
-            "peer" => %source.node, "from_node" => self.session.node().names.of(source.node),
+            "peer" => %source.node, "from_node" => self.session.node().image.now().node_name(source.node),
             "files" => source.list.files.len(),
             "copied_bytes" => missing_bytes);
         Ok(())

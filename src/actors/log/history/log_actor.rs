@@ -176,7 +176,7 @@ impl LogActor {
             wall: plan.clock.wall(),
             instant: tokio::time::Instant::now().into_std(),
             is_held_by_backup: node.backup_holds.is_held(),
-            names: &node.names,
+            image: &node.image,
             is_current: node.peers().is_some_and(|peers| peers.is_current()),
             has_cluster_time: node.has_cluster_time(),
             compaction_requests: published.history().requests(),

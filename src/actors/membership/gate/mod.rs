@@ -7,8 +7,9 @@
 
 use super::MembershipOptions;
 use super::frame::{self, GossipFrameError};
+use duramen_api::image::ImageReceiver;
 use duramen_guards::{TokenBucket, TokenBucketOptions};
-use duramen_metadata::cluster::{Catalogue, NodeState};
+use duramen_metadata::cluster::NodeState;
 use duramen_model::Clock;
 use duramen_observe::metrics::{GossipRefused, Metrics};
 use memberlist::agnostic::tokio::TokioRuntime;
@@ -23,7 +24,6 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
 
 /// The label on every gossip message. It separates duramen's gossip from that of other programs, even without a key.
 pub const LABEL: &str = "duramen";
@@ -76,7 +76,7 @@ pub struct GossipFilter {
     pub connections_max: usize,
     is_unencrypted: bool,
     decoder: ProtoDecoder,
-    catalogue: watch::Receiver<Arc<Catalogue>>,
+    catalogue: ImageReceiver,
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
     logger: Logger,
@@ -102,7 +102,7 @@ impl GossipFilter {
     /// Creates the filter for one gossip instance.
     pub fn new(
         options: &MembershipOptions,
-        catalogue: watch::Receiver<Arc<Catalogue>>,
+        catalogue: ImageReceiver,
         clock: Arc<dyn Clock>,
         logger: Logger,
     ) -> Self {

@@ -1,7 +1,8 @@
 //! Tests of which messages the gossip filter accepts and rejects. The messages are encoded by memberlist.
 
 use super::*;
-use duramen_metadata::cluster::Node as Member;
+use duramen_api::image::ImageChannel;
+use duramen_metadata::cluster::{Catalogue, Node as Member};
 use duramen_model::{NodeId as Number, SystemClock, Timestamp};
 use memberlist::proto::{
     Ack, Alive, ChecksumAlgorithm, Dead, EncryptionAlgorithm, Message, Node, Ping, ProtoEncoder,
@@ -43,8 +44,9 @@ fn gate(key: Option<[u8; 32]>, clock: Arc<dyn Clock>, catalogue: Catalogue) -> G
         panics: || 0,
     };
     // Dropping the sender is harmless, because a watch receiver keeps the last value.
-    let (_, catalogue) = watch::channel(Arc::new(catalogue));
-    GossipFilter::new(&options, catalogue, clock, Logger::root(slog::Discard, slog::o!()))
+    let images = ImageChannel::default();
+    images.publish_own(catalogue, Number(1));
+    GossipFilter::new(&options, images.watch(), clock, Logger::root(slog::Discard, slog::o!()))
 }
 
 fn plain_gate(key: Option<[u8; 32]>) -> GossipFilter {

@@ -54,7 +54,7 @@ impl TemporaryNodeStartupPlan {
         }
         // Do not wait for a majority after a restart, because the caller may start the other nodes only after this node
         // has printed its JSON line.
-        let lacks_others = is_restart && !node.cluster().control.has_loaded();
+        let lacks_others = is_restart && !node.cluster().control.image().has_loaded();
         let member = self.readiness.unwrap_or(if lacks_others && self.topics.is_empty() {
             ReadinessCondition::Recovered
         } else {
@@ -127,7 +127,7 @@ fn gossip_addr(node: &Node) -> Result<String, String> {
 
 fn check_membership(node: &Node, nodes: usize) -> Result<(), String> {
     let control = &node.cluster().control;
-    let has_loaded = control.has_loaded();
+    let has_loaded = control.image().has_loaded();
     let catalogue = control.catalogue();
     let is_listed = control.node().is_some_and(|me| catalogue.nodes.contains_key(&me));
     if !has_loaded || !is_listed {

@@ -106,7 +106,7 @@ fn a_topic_that_is_deleted_during_the_copy_is_left_out() {
         }
         ends(&migration.copy(""), 0, "starts over: the topic scratch was deleted");
         assert_eq!(migration.values("orders"), ["a", "b", "c"]);
-        assert!(!migration.newest().snapshot().unwrap().0.topics.contains_key("scratch"));
+        assert!(!migration.newest().snapshot().unwrap().topics.contains_key("scratch"));
     }
 }
 

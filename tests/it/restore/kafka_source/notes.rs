@@ -99,7 +99,7 @@ fn settings_outside_kafkas_ranges_do_not_fail_the_copy() {
         ("cleanup.policy", "compact"),
     ];
     ends(&migration.copy(""), 0, "the setting min.compaction.lag.ms=-1 of orders");
-    let (catalogue, _) = migration.newest().snapshot().unwrap();
+    let catalogue = migration.newest().snapshot().unwrap();
     let settings = &catalogue.topics["orders"].settings;
     assert!(settings.asks_compaction());
     assert_eq!(settings.0["delete.retention.ms"], "3153600000000", "tombstones stay");

@@ -32,7 +32,7 @@ fn read_file(name: &str, bytes: Bytes, records: &mut Records) -> Range<i64> {
 
 /// Checks the records of a backup, unless the store is unavailable. `model` is the result of [`Model::restored`].
 pub async fn check_backup(store: &Store, manifest: &Manifest, model: &Model) {
-    let (catalogue, _) = manifest.snapshot().unwrap();
+    let catalogue = manifest.snapshot().unwrap();
     for log in &model.logs {
         let topic = catalogue.topics.get(log.topic).expect("the backup has the topic").id;
         let mut partitions = manifest.partitions.iter();

@@ -56,7 +56,7 @@ impl AdminService {
         let integrity = integrity.ok_or_else(|| {
             Refusal::failed_precondition("this node does not run integrity checks")
         })?;
-        let overrides = self.view.leadership.conditions().overrides();
+        let overrides = self.view.live.image.now().overrides.clone();
         let mut all = replica_check_rows(catalogue, &overrides, &groups);
         let nodes: BTreeSet<u32> = all.iter().map(|row| row.node).collect();
         let ask = |node: &u32| {

@@ -5,7 +5,9 @@ use duramen_api::end_offsets::TIMES_MAX;
 use duramen_api::groups::TopicPartition;
 use duramen_frontends::refusal::Refusal;
 use duramen_metadata::cluster::{PROTOCOL, Topic, TopicSettings};
-use duramen_model::{Clock, DetailedReason, Offset, SystemClock, Timestamp, TopicName};
+use duramen_model::{
+    Clock, DetailedReason, Offset, SystemClock, Timestamp, TopicName, is_majority,
+};
 use duramen_model::{format_duration, format_size};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
@@ -107,7 +109,7 @@ impl AdminService {
         let contents = dated.map(|((at, _), extent)| {
             // A majority of the replicas includes one that has all committed records.
             let replicas = topic.partitions[at.partition as usize].replicas.len();
-            let sizes = sizes.get(&at.partition).filter(|sizes| sizes.len() > replicas / 2);
+            let sizes = sizes.get(&at.partition).filter(|sizes| is_majority(sizes.len(), replicas));
             Contents {
                 oldest: extent.and_then(|it| it.time),
                 bytes: sizes.and_then(|it| it.iter().copied().max()),

@@ -46,7 +46,7 @@ impl AdminService {
         // This request only speeds up the transfer. If it is rejected or lost, or this node has no replica, the leader
         // hands over to the preferred replica by itself.
         let _ = self.replica_control.transfer(group, Some(to));
-        let mut changes = self.view.leadership.changes();
+        let mut changes = self.view.live.leaders.changes();
         let moved = async {
             while self.view.leader(group).0 != Some(to.node()) {
                 // `changed` cannot fail, because `self` keeps the sender of the watch channel alive.
@@ -72,7 +72,7 @@ impl AdminService {
 
     /// Rejects a transfer that the planner would undo, because the partition is pinned with another leader.
     fn check_pin(&self, catalogue: &Catalogue, group: GroupId, to: NodeId) -> Result<(), Refusal> {
-        let overrides = self.view.leadership.conditions().overrides();
+        let overrides = self.view.live.image.now().overrides.clone();
         if overrides.pin(group).is_none_or(|pin| pin.target.first() == Some(&to)) {
             return Ok(());
         }
@@ -134,7 +134,7 @@ impl AdminService {
         if !self.is_alive(node) {
             return Some("it cannot be reached");
         }
-        let conditions = self.view.leadership.conditions();
+        let conditions = &self.view.live.conditions;
         let of_leader = leader.map(|leader| conditions.of(leader)).unwrap_or_default();
         conditions.of(node).why_not_successor_of(&of_leader, group)
     }

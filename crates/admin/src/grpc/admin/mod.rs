@@ -121,7 +121,7 @@ impl AdminService {
     async fn change(&self, caller: &AdminCaller, command: Command) -> Result<Outcome, Refusal> {
         // Reject the change if this node's disk has stalled. The response is built from this node's copy of the
         // catalogue, and the node cannot update that copy during the stall.
-        if self.view.leadership.conditions().is_own_disk_stalled()
+        if self.view.live.conditions.is_own_disk_stalled()
             && self.view.control.leader() != self.view.control.node()
         {
             return Err(Refusal::unavailable(
@@ -136,7 +136,7 @@ impl AdminService {
     /// Creates the error for a committed change that this node's catalogue does not show. `command` is the subcommand
     /// that displays the result.
     fn not_applied(&self, change: &str, command: &str) -> Refusal {
-        let reason = if self.view.leadership.conditions().is_own_disk_stalled() {
+        let reason = if self.view.live.conditions.is_own_disk_stalled() {
             "disk has stalled"
         } else {
             "catalogue does not show it"

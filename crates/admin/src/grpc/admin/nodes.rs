@@ -70,8 +70,7 @@ impl AdminService {
             return Err(Refusal::invalid("a node cannot be its own replacement"));
         }
         let catalogue = self.view.control.catalogue();
-        let users = self.view.control.users();
-        let checked = users.options().overrides.check_accepts_replicas(&catalogue, to);
+        let checked = catalogue.overrides.check_accepts_replicas(&catalogue, to);
         checked.map_err(|rejection| ControlError::Rejected(rejection).into())
     }
 

@@ -33,7 +33,7 @@ pub(super) async fn set(
     if !admin.view.control.has_applied_own_changes() {
         return Err(admin.not_applied("the quota was set", "quota list").into());
     }
-    let rates = admin.view.control.users().quotas().stored(user.as_deref());
+    let rates = admin.view.control.catalogue().quotas.stored(user.as_deref());
     Ok(Response::new(quota_to_pb(user, rates)))
 }
 
@@ -68,14 +68,14 @@ pub(super) async fn list(
     request: Request<pb::ListQuotasRequest>,
 ) -> GrpcResult<pb::ListQuotasResponse> {
     let time = deadline::at_most(admin.wait_max, request.metadata());
-    let users =
-        users::read_confirmed_users(&*admin.view.control, time).await.map_err(Refusal::from)?;
-    let all = users.quotas();
+    let catalogue =
+        users::confirm_catalogue(&*admin.view.control, time).await.map_err(Refusal::from)?;
+    let all = &catalogue.quotas;
     let default = (!all.default.is_empty()).then(|| quota_to_pb(None, all.default));
     let named = all.by_name.iter().map(|(user, rates)| quota_to_pb(Some(user.clone()), *rates));
     Ok(Response::new(pb::ListQuotasResponse {
         quotas: default.into_iter().chain(named).collect(),
-        copy_bytes_per_second: users.options().copy_bytes_per_second.map(NonZeroU64::get),
+        copy_bytes_per_second: catalogue.copy_bytes_per_second.map(NonZeroU64::get),
     }))
 }
 

@@ -8,7 +8,8 @@ use duramen_api::control::{
 };
 use duramen_api::end_offsets::EndOffsetsFuture;
 use duramen_api::groups::TopicPartition;
-use duramen_api::leadership::Leadership;
+use duramen_api::image::ImageChannel;
+use duramen_api::live::LiveCluster;
 use duramen_api::presence::{Connections, Presence, PresenceBoard, Present, Seen};
 use duramen_client::wire::pb::duramen::v1::admin_server::Admin;
 use duramen_frontends::grpc::ConnectedClient;
@@ -21,7 +22,6 @@ use duramen_observe::InvalidRequestLog;
 use parking_lot::Mutex;
 use slog::{Logger, o};
 use std::collections::{BTreeMap, BTreeSet};
-use tokio::sync::watch;
 use tonic::Code;
 
 #[derive(Debug)]
@@ -34,28 +34,20 @@ impl HealthApi for AlwaysHealthy {
 }
 
 #[derive(Debug)]
-struct InMemoryController(watch::Sender<Arc<Catalogue>>);
+struct InMemoryController(ImageChannel);
 
 impl InMemoryController {
     fn apply(&self, command: &Command) -> Result<Outcome, ControlError> {
-        let mut catalogue = Catalogue::clone(&self.0.borrow());
+        let mut catalogue = Catalogue::clone(&self.0.now());
         let outcome = catalogue.apply(command)?;
-        self.0.send_replace(Arc::new(catalogue));
+        self.0.publish_own(catalogue, NodeId(1));
         Ok(outcome)
     }
 }
 
 impl ControlApi for InMemoryController {
-    fn catalogue(&self) -> Arc<Catalogue> {
-        self.0.borrow().clone()
-    }
-
-    fn watch(&self) -> watch::Receiver<Arc<Catalogue>> {
-        self.0.subscribe()
-    }
-
-    fn node(&self) -> Option<NodeId> {
-        Some(NodeId(1))
+    fn images(&self) -> &ImageChannel {
+        &self.0
     }
 
     fn leader(&self) -> Option<NodeId> {
@@ -128,7 +120,7 @@ impl AdminServiceFixture {
     /// Creates a cluster of three nodes with the given gossip states. Each node has a replica of the topic `log`, and
     /// node 1 serves the requests.
     fn of(seen: [Seen; 3]) -> Self {
-        let control = Arc::new(InMemoryController(watch::channel(Arc::default()).0));
+        let control = Arc::new(InMemoryController(ImageChannel::default()));
         let presence = PresenceBoard::default();
         let mut board = Presence::new();
         let found = Command::Found { cluster_id: "c1".into(), node: node_self(1) };
@@ -167,16 +159,16 @@ impl AdminServiceFixture {
             let learners = Vec::new();
             control.apply(&Command::GroupIs { group, term: Term(1), voters, learners }).unwrap();
         }
-        let leadership = Arc::new(Leadership::default());
-        leadership.learn(GroupId::LOG, Term(1), Some(ReplicaId::FIRST));
-        leadership.learn(GroupId::CONTROLLER, Term(1), Some(ReplicaId::FIRST));
+        let live = Arc::new(LiveCluster::default());
+        live.leaders.learn(GroupId::LOG, Term(1), Some(ReplicaId::FIRST));
+        live.leaders.learn(GroupId::CONTROLLER, Term(1), Some(ReplicaId::FIRST));
         let acts = Arc::new(LeaderTransferRecorder::default());
         let gate = duramen_metadata::access::Gate::default();
         let missed = Arc::new(UnreachableNodeSet::default());
         let dead = (1..).zip(seen).filter(|(_, seen)| *seen == Seen::Dead);
         missed.0.lock().extend(dead.map(|(number, _)| NodeId(number)));
         let peers = missed.clone() as _;
-        let view = ClusterView { control: control.clone() as _, leadership, presence, peers, gate };
+        let view = ClusterView { control: control.clone() as _, live, presence, peers, gate };
         let service = AdminService {
             default_retention: (None, None),
             plugins: Arc::default(),
@@ -400,10 +392,10 @@ async fn leadership_is_transferred_only_to_a_member_and_success_means_that_it_le
         "{}",
         refused.message()
     );
-    let leadership = &cluster.service.view.leadership;
+    let live = &cluster.service.view.live;
     let stalled =
         NodeSelfReportedHealth { is_disk_stalled: true, ..NodeSelfReportedHealth::default() };
-    leadership.conditions().learn(NodeId(2), stalled);
+    live.conditions.learn(NodeId(2), stalled);
     let refused = cluster.service.transfer_leader(transfer("name-2")).await.unwrap_err();
     assert!(refused.message().contains("its disk has stalled"), "{}", refused.message());
 
@@ -418,7 +410,7 @@ async fn leadership_is_transferred_only_to_a_member_and_success_means_that_it_le
 
     let election = async {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        leadership.learn(GroupId::LOG, Term(2), Some(target));
+        live.leaders.learn(GroupId::LOG, Term(2), Some(target));
     };
     let (moved, ()) = tokio::join!(cluster.service.transfer_leader(transfer("name-3")), election);
     assert_eq!(moved.unwrap().into_inner().leader, 3);
@@ -436,7 +428,7 @@ fn a_status_lists_the_problems() {
     let newer = NodeReport { version: "2.0.0".into(), ..node_self(2) };
     cluster.control.apply(&Command::Register(newer)).unwrap();
     cluster.control.apply(&Command::Leave { node: NodeId(3) }).unwrap();
-    cluster.service.view.leadership.learn(GroupId::LOG, Term(9), None);
+    cluster.service.view.live.leaders.learn(GroupId::LOG, Term(9), None);
     cluster.control.apply(&Command::Register(node_self(4))).unwrap();
     let status = cluster.status();
     assert!(!status.healthy);

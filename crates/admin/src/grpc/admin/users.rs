@@ -21,7 +21,8 @@ pub(super) async fn set(
     check_name(&name)?;
     check_password(&password)?;
     let time = deadline::at_most(admin.wait_max, &caller.metadata);
-    let stored = admin.view.control.users().by_name.get(&name).map(|user| user.keys.clone());
+    let stored =
+        admin.view.control.catalogue().users.by_name.get(&name).map(|user| user.keys.clone());
     let keys = caller.auth.derive_password_keys(password, stored.unwrap_or_default()).await;
     let change = alter_user(name, Vec::new(), keys.map_err(Refusal::from)?);
     users::change(&*admin.view.control, &caller.auth, change, time).await.map_err(Refusal::from)?;
@@ -45,9 +46,8 @@ pub(super) async fn list(
     request: Request<pb::ListUsersRequest>,
 ) -> GrpcResult<pb::ListUsersResponse> {
     let time = deadline::at_most(admin.wait_max, request.metadata());
-    let all =
-        users::read_confirmed_users(&*admin.view.control, time).await.map_err(Refusal::from)?;
-    let users = all.by_name.iter().map(|(name, user)| pb::UserDescription {
+    let all = users::confirm_catalogue(&*admin.view.control, time).await.map_err(Refusal::from)?;
+    let users = all.users.by_name.iter().map(|(name, user)| pb::UserDescription {
         name: name.clone(),
         mechanisms: user.keys.iter().map(|keys| keys.mechanism.name().into()).collect(),
     });

@@ -18,7 +18,7 @@ use duramen_metadata::cluster::{
     CLEANUP, CLEANUP_KEEP, CLEANUP_NONE, MESSAGE_BYTES_MAX, RENAMED, TopicSettings, check_settings,
     is_storable, kafka_settings, native_setting_name,
 };
-use duramen_model::Feature;
+use duramen_model::{Feature, majority};
 use std::collections::BTreeMap;
 
 const CLEANUP_POLICY: &str = "cleanup.policy";
@@ -176,7 +176,7 @@ impl TopicSettingsWithDefaults<'_> {
             MESSAGE_BYTES_MAX => Some(self.defaults.batch_bytes_max.to_string()),
             // Report the size of a majority, which is the number of replicas that a record needs to be committed.
             // Kafka's tools compare this value with the number of available replicas.
-            "min.insync.replicas" => Some((self.replicas / 2 + 1).to_string()),
+            "min.insync.replicas" => Some(majority(self.replicas).to_string()),
             _ if native_setting_name(name).is_some() => {
                 Some(numbers::inherited(name, self.defaults))
             }

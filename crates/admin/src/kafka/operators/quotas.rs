@@ -40,9 +40,9 @@ pub async fn describe_quotas(
 ) -> DescribeClientQuotasResponse {
     let limits = &session.app.limits;
     let entries = match session.may_describe_cluster().and_then(|()| check_filter(&request)) {
-        Ok(()) => users::read_confirmed_users(&*session.app.control, limits.request_deadline)
+        Ok(()) => users::confirm_catalogue(&*session.app.control, limits.request_deadline)
             .await
-            .map(|users| entries(users.quotas(), limits.quota_bytes, &request))
+            .map(|catalogue| entries(&catalogue.quotas, limits.quota_bytes, &request))
             .map_err(|error| cluster_error_to_kafka(&error)),
         Err(refusal) => Err(refusal),
     };
@@ -117,7 +117,7 @@ pub async fn alter_quotas(
     }
     let control = &*session.app.control;
     let until = Instant::now() + session.app.limits.request_deadline;
-    let mut trial = request.validate_only.then(|| control.users().quotas().clone());
+    let mut trial = request.validate_only.then(|| (*control.catalogue().quotas).clone());
     let mut named = BTreeSet::new();
     let mut results = Vec::new();
     for entry in request.entries {
@@ -126,13 +126,10 @@ pub async fn alter_quotas(
             (Ok(change), _) if !named.insert(change.user().map(str::to_owned)) => {
                 Err(invalid("the request names the user twice"))
             }
-            (Ok(change), Some(trial)) => {
-                let stores = control.catalogue().check_stores_quotas();
-                let tried = stores.and_then(|()| trial.apply(&change));
-                tried
-                    .map(drop)
-                    .map_err(|rejection| cluster_error_to_kafka(&ControlError::Rejected(rejection)))
-            }
+            (Ok(change), Some(trial)) => trial
+                .apply(&change)
+                .map(drop)
+                .map_err(|rejection| cluster_error_to_kafka(&ControlError::Rejected(rejection))),
             (Ok(change), None) => {
                 let left = until.saturating_duration_since(Instant::now());
                 let changed = users::change_quota(control, &session.auth, change, left).await;

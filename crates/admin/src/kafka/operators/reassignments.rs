@@ -55,7 +55,7 @@ pub async fn list_reassignments(
         .with_error_code(code)
         .with_error_message(message);
     let Ok(catalogue) = allowed else { return response };
-    let overrides = &catalogue.users().options().overrides;
+    let overrides = &catalogue.overrides;
     let topics = catalogue.topics.iter().filter_map(|(name, topic)| {
         let is_requested = |moving: &OngoingPartitionReassignment| {
             request.topics.as_ref().is_none_or(|topics| {
@@ -133,9 +133,7 @@ fn requested_change(
     let checked = catalogue.check_named(std::slice::from_ref(&target), target.len(), &[]);
     checked.map_err(|rejection| (Code::InvalidReplicaAssignment, rejection.message))?;
     if !may_resize {
-        let users = catalogue.users();
-        let replicas =
-            catalogue.replica_goals().of_partition(group, topic, &users.options().overrides);
+        let replicas = catalogue.replica_goals().of_partition(group, topic, &catalogue.overrides);
         if target.len() != replicas {
             let message = format!(
                 "the partition has {replicas} replicas, and the request forbids another number"

@@ -43,8 +43,9 @@ pub async fn alter_node(
 
 /// Returns the throttles, which exist only while the cluster has a limit.
 pub(super) fn throttle_entries(session: &KafkaSession) -> Vec<KafkaConfigEntry> {
-    let users = session.app.control.users();
-    let Some(rate) = users.options().copy_bytes_per_second else { return Vec::new() };
+    let Some(rate) = session.app.control.catalogue().copy_bytes_per_second else {
+        return Vec::new();
+    };
     let entries = THROTTLES.map(|name| KafkaConfigEntry {
         name,
         value: rate.to_string(),

@@ -22,7 +22,7 @@ impl UnavailableReplicas {
         let works = |node: &&u32| {
             !self.nodes.contains(*node) && !self.replicas.contains(&(**node, group.to_owned()))
         };
-        voters.iter().filter(works).count() as i64 - (voters.len() / 2 + 1) as i64
+        voters.iter().filter(works).count() as i64 - duramen_model::majority(voters.len()) as i64
     }
 
     /// Returns the [`Self::spare_voters`] of the controller.
@@ -59,7 +59,7 @@ pub fn unwritable_partitions(
     for topic in &status.topics {
         for partition in &topic.partitions {
             let mut voters = voter_nodes(partition);
-            let majority = voters.len() / 2 + 1;
+            let majority = duramen_model::majority(voters.len());
             voters.retain(|node| !lost_nodes.contains(node));
             let writable = voters.iter().filter(|node| !failed_disks.contains(*node)).count();
             if voters.len() >= majority && writable < majority {

@@ -8,7 +8,7 @@ use crate::cluster::catalogue::{
 };
 use crate::cluster::check;
 use crate::cluster::command::{Outcome, Rejection};
-use duramen_model::{NodeId, ReplicaId, TopicName};
+use duramen_model::{NodeId, ReplicaId, TopicName, is_majority};
 
 impl Catalogue {
     pub(super) fn create_topic_on(
@@ -94,7 +94,10 @@ impl Catalogue {
                     "a partition names {} twice: give different nodes",
                     self.node_name(list[at])
                 )
-            } else if 2 * list.iter().filter(|node| !absent.contains(node)).count() <= replicas {
+            } else if !is_majority(
+                list.iter().filter(|node| !absent.contains(node)).count(),
+                replicas,
+            ) {
                 "a partition would have no majority, because its nodes are down: start them, or \
                  name others"
                     .to_owned()

@@ -6,11 +6,14 @@ mod nodes;
 mod replicas;
 mod topics;
 
+pub(super) use replicas::placement_mut;
+
 use super::catalogue::{Catalogue, Replica};
 use super::check::{INTERNAL_PARTITIONS_MAX, NODES_MAX, PARTITIONS_MAX};
 use super::command::{Command, Outcome, Rejection, RejectionKind};
 use duramen_model::{NodeId, ReplicaId};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 type ApplyResult = Result<Outcome, Rejection>;
 
@@ -98,7 +101,7 @@ impl Catalogue {
             Command::RaiseProtocol { protocol } => self.raise_protocol(*protocol),
             Command::Restore(step) => self.restore(step),
             Command::Access(change) => {
-                self.access.apply(change, self.protocol).map(|()| Outcome::Done)
+                Arc::make_mut(&mut self.access).apply(change, self.protocol).map(|()| Outcome::Done)
             }
         }
     }
@@ -142,6 +145,9 @@ impl Catalogue {
         if let Err(error) = self.access.policy.check() {
             return Some(error.to_string());
         }
+        if !self.users.are_valid() || !self.quotas.are_valid() {
+            return Some("the users are invalid".into());
+        }
         let mut topics = BTreeSet::new();
         let mut replicas = BTreeSet::new();
         for topic in self.topics.values() {
@@ -165,7 +171,7 @@ impl Catalogue {
                 }
             }
         }
-        let total: usize = self.topics.values().map(|topic| topic.partitions.len()).sum();
+        let total = self.partition_count();
         (total > (PARTITIONS_MAX + INTERNAL_PARTITIONS_MAX) as usize)
             .then(|| format!("{total} partitions are too many"))
     }

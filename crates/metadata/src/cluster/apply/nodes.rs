@@ -155,12 +155,13 @@ impl Catalogue {
             known.state = NodeState::Removed;
         }
         self.unfill_without(node);
-        let placements = self.topics.values_mut().flat_map(|topic| &mut topic.partitions);
-        for replica in placements.flat_map(|placement| &mut placement.replicas) {
-            if replica.id.node() == node {
+        self.topics.update_all(|_, topic| {
+            let replicas =
+                topic.partitions.iter_mut().flat_map(|placement| &mut placement.replicas);
+            for replica in replicas.filter(|replica| replica.id.node() == node) {
                 replica.state = ReplicaState::Leaving;
             }
-        }
+        });
     }
 
     pub(super) fn raise_protocol(&mut self, protocol: u32) -> ApplyResult {
@@ -175,10 +176,10 @@ impl Catalogue {
             )));
         }
         if (self.protocol + 1..=protocol).contains(&Feature::ColdFiles.since()) {
-            self.topics.values_mut().for_each(|topic| topic.settings.keep_uncompacted());
+            self.topics.update_all(|_, topic| topic.settings.keep_uncompacted());
         }
         if (self.protocol + 1..=protocol).contains(&Feature::UpgradedTopics.since()) {
-            self.mark_topics_as_upgraded();
+            self.last_upgraded_topic = Some(TopicId(self.last_topic));
         }
         self.protocol = self.protocol.max(protocol);
         Ok(Outcome::Done)

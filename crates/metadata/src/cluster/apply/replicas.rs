@@ -6,24 +6,23 @@ use crate::cluster::catalogue::{
 };
 use crate::cluster::check::REPLICAS_MAX;
 use crate::cluster::command::{GroupReport, Outcome, Rejection};
+use crate::cluster::topic_table::{PlacementMut, TopicTable};
 use duramen_model::{Feature, GroupId, NodeId, ReplicaId, Term};
 
 /// The maximum number of Raft groups whose membership one command may report.
 const REPORTS_MAX: usize = 1024;
 
-impl Catalogue {
-    pub(in crate::cluster) fn placement_mut(
-        &mut self,
-        raw: u64,
-    ) -> Result<(GroupId, &mut Placement), Rejection> {
-        let unknown = || not_found(format!("there is no partition with the group id {raw}"));
-        let group = GroupId::from_raw(raw).ok_or_else(unknown)?;
-        let (id, partition) = group.partition().ok_or_else(unknown)?;
-        let topic = self.topics.values_mut().find(|topic| topic.id == id).ok_or_else(unknown)?;
-        let placement = topic.partitions.get_mut(partition as usize).ok_or_else(unknown)?;
-        Ok((group, placement))
-    }
+/// Returns the placement of the partition whose [`GroupId::raw`] a command names.
+pub(in crate::cluster) fn placement_mut(
+    topics: &mut TopicTable,
+    raw: u64,
+) -> Result<(GroupId, PlacementMut<'_>), Rejection> {
+    let found =
+        GroupId::from_raw(raw).and_then(|group| Some((group, topics.placement_mut(group)?)));
+    found.ok_or_else(|| not_found(format!("there is no partition with the group id {raw}")))
+}
 
+impl Catalogue {
     pub(super) fn add_replica(&mut self, group: u64, node: NodeId) -> ApplyResult {
         self.expect_node(node)?;
         let name = self.node_name(node);
@@ -32,7 +31,7 @@ impl Catalogue {
         }
         let incarnation = self.last_incarnation.checked_add(1).ok_or_else(ids_exhausted)?;
         let can_revoke_drop = self.supports(Feature::RevocableDrops);
-        let (group, placement) = self.placement_mut(group)?;
+        let (group, mut placement) = placement_mut(&mut self.topics, group)?;
         let is_leaving = |it: &Replica| it.id.node() == node && it.state == ReplicaState::Leaving;
         if can_revoke_drop && let Some(position) = placement.replicas.iter().position(is_leaving) {
             // The replica keeps its id, because its files and votes are not deleted while the catalogue lists it. It
@@ -55,7 +54,7 @@ impl Catalogue {
 
     pub(super) fn drop_replica(&mut self, group: u64, replica: ReplicaId) -> ApplyResult {
         let node = self.node_name(replica.node());
-        let (group, placement) = self.placement_mut(group)?;
+        let (group, mut placement) = placement_mut(&mut self.topics, group)?;
         // Check whether another voting member stays, because the Raft group cannot continue without one.
         let has_other_member = placement
             .staying()
@@ -75,7 +74,7 @@ impl Catalogue {
 
     pub(super) fn prefer_leader(&mut self, group: u64, replica: ReplicaId) -> ApplyResult {
         let node = self.node_name(replica.node());
-        let (group, placement) = self.placement_mut(group)?;
+        let (group, mut placement) = placement_mut(&mut self.topics, group)?;
         let index = placement
             .replicas
             .iter()
@@ -108,7 +107,7 @@ impl Catalogue {
             }
             return Ok(Outcome::Done);
         }
-        let (_, placement) = self.placement_mut(group)?;
+        let (_, mut placement) = placement_mut(&mut self.topics, group)?;
         if term >= placement.term {
             *placement = placement.with_members(term, voters, learners);
         }

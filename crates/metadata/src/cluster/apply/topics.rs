@@ -7,7 +7,6 @@ use crate::cluster::catalogue::{
 use crate::cluster::check::{self, INTERNAL_PARTITIONS_MAX, PARTITIONS_MAX};
 use crate::cluster::command::{Outcome, Rejection};
 use crate::cluster::internal_topics::QUEUE_SERVICE;
-use crate::cluster::placement::NodeLoads;
 use duramen_model::released_texts::NO_TOPIC;
 use duramen_model::{
     AUDIT_TOPIC, DetailedReason, FIRST_TOPIC, Feature, NodeId, Offset, ReplicaId, TopicId,
@@ -97,6 +96,9 @@ impl Catalogue {
             topic.partitions.extend(placed);
         }
         self.topics.insert(name.clone(), topic);
+        if name.as_str() == FIRST_TOPIC {
+            self.take_facts_from_settings();
+        }
         Ok(Outcome::Done)
     }
 
@@ -106,7 +108,7 @@ impl Catalogue {
                 "the topic {FIRST_TOPIC} is the one that log.v1 serves: it cannot be deleted"
             )));
         }
-        self.topics.remove(name).map(|_| Outcome::Done).ok_or_else(|| unknown_topic(name))
+        self.topics.remove(name).then_some(Outcome::Done).ok_or_else(|| unknown_topic(name))
     }
 
     pub(super) fn delete_topic_by_id(&mut self, name: &TopicName, id: TopicId) -> ApplyResult {
@@ -138,7 +140,7 @@ impl Catalogue {
         name: &TopicName,
         before: &BTreeMap<u32, Offset>,
     ) -> ApplyResult {
-        let topic = self.topics.get_mut(name).ok_or_else(|| unknown_topic(name))?;
+        let mut topic = self.topics.get_mut(name).ok_or_else(|| unknown_topic(name))?;
         if topic.settings.is_table() {
             return Err(not_now(format!(
                 "{name} is a table, which keeps the newest record of every key: `duramen delete {name} KEY` deletes one"
@@ -166,7 +168,7 @@ impl Catalogue {
     }
 
     fn check_room_with(&self, more: u32, reserve: u32) -> Result<(), Rejection> {
-        let has: u32 = self.topics.values().map(|topic| topic.partitions.len() as u32).sum();
+        let has = self.partition_count() as u32;
         if more == 0 {
             return Err(Rejection::invalid("a topic needs at least one partition"));
         }
@@ -188,7 +190,7 @@ impl Catalogue {
         partitions: u32,
         absent: &[NodeId],
     ) -> Result<Vec<Placement>, Rejection> {
-        let mut loads = NodeLoads::of(self);
+        let mut loads = self.topics.loads().clone();
         let needed = partitions.checked_mul(topic.replication_factor).ok_or_else(ids_exhausted)?;
         let last = self.last_incarnation;
         last.checked_add(needed).ok_or_else(ids_exhausted)?;

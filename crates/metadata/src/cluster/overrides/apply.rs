@@ -8,7 +8,7 @@ use crate::cluster::catalogue::{Catalogue, NodeState, Placement, ReplicaState, T
 use crate::cluster::command::{Command, Rejection, RejectionKind};
 use duramen_model::Feature;
 use duramen_model::{AUDIT_TOPIC, GroupId, NodeId, TopicName};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 impl PlacementOverrides {
     /// Applies an operator's change. A rejected change has no effect.
@@ -81,11 +81,9 @@ impl PlacementOverrides {
         }
         let counts = (self.pins.len(), self.maintenance.len());
         self.maintenance.retain(|node, _| catalogue.node_state(*node) != NodeState::Removed);
-        let topics: BTreeMap<_, _> =
-            catalogue.topics.iter().map(|(name, topic)| (topic.id, (name, topic))).collect();
         let partition_of = |group: u64| {
             let (id, number) = GroupId::from_raw(group)?.partition()?;
-            let (name, topic) = topics.get(&id).copied()?;
+            let (name, topic) = catalogue.topics.by_id(id)?;
             Some((name, topic, topic.partitions.get(number as usize)?))
         };
         let goals = catalogue.replica_goals();
@@ -147,7 +145,10 @@ impl PlacementOverrides {
             && topic.settings.copies_min(factor) <= acknowledged_copies(factor)
             && groups.all(|group| count_of(group.raw()) == Some(factor))
         {
-            catalogue.topics.entry(name.clone()).and_modify(|it| it.replication_factor = factor);
+            let id = topic.id;
+            if let Some(mut topic) = catalogue.topics.by_id_mut(id) {
+                topic.replication_factor = factor;
+            }
         }
     }
 
@@ -325,7 +326,7 @@ fn find_partition(
     group: u64,
 ) -> Result<(&TopicName, &Topic, &Placement), Rejection> {
     let found = GroupId::from_raw(group).and_then(GroupId::partition).and_then(|(id, number)| {
-        let (name, topic) = catalogue.topics.iter().find(|(_, topic)| topic.id == id)?;
+        let (name, topic) = catalogue.topics.by_id(id)?;
         Some((name, topic, topic.partitions.get(number as usize)?))
     });
     let Some((name, topic, placement)) = found else {

@@ -1,6 +1,6 @@
 //! An operator's instructions to the planner: partitions that are pinned to nodes, and nodes in maintenance.
 //!
-//! They are stored with the cluster's [options](super::options). `apply.rs` has the rules by which they change.
+//! `apply.rs` has the rules by which they change.
 
 mod apply;
 

@@ -128,7 +128,7 @@ impl TopicSpread {
 pub(super) struct PlacementPlanner<'a> {
     pub catalogue: &'a Catalogue,
     pub inputs: &'a PlannerInputs,
-    pub loads: NodeLoads,
+    pub loads: &'a NodeLoads,
     /// The zone of each active node that has one, as the lowest id in that zone.
     zones: BTreeMap<NodeId, NodeId>,
     /// The number of joining replicas on reachable nodes, without `requested_copies` and those that only wait for a vote.
@@ -146,13 +146,13 @@ impl<'a> PlacementPlanner<'a> {
         let zones = catalogue.active_nodes().filter_map(|(id, node)| {
             Some((id, *first_nodes.entry(rack(Some(node))?).or_insert(id)))
         });
-        let loads = NodeLoads::of(catalogue);
-        let copies = loads.joining.iter().filter(|id| inputs.snapshot.node(**id).is_reachable());
+        let loads = catalogue.topics.loads();
+        let copies = loads.joining().filter(|(id, _)| inputs.snapshot.node(*id).is_reachable());
         let mut planner = Self {
             catalogue,
             inputs,
             zones: zones.collect(),
-            copies_under_way: copies.count(),
+            copies_under_way: copies.map(|(_, count)| count).sum(),
             requested_copies: 0,
             loads,
             sizes: OnceCell::new(),
@@ -234,7 +234,7 @@ impl<'a> PlacementPlanner<'a> {
 
     fn partition(&self, group: GroupId) -> Option<PlannedPartition<'a>> {
         let (id, number) = group.partition()?;
-        let topic = self.catalogue.topics.values().find(|topic| topic.id == id)?;
+        let (_, topic) = self.catalogue.topics.by_id(id)?;
         let overrides = self.inputs.snapshot.overrides();
         Some(PlannedPartition {
             group,

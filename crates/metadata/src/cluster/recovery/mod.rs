@@ -129,10 +129,6 @@ pub struct BrokenTransaction {
 }
 
 impl Recoveries {
-    pub(super) fn is_default(&self) -> bool {
-        *self == Self::default()
-    }
-
     pub fn is_running(&self) -> bool {
         self.finished < self.count
     }

@@ -4,7 +4,7 @@ use super::{
     BrokenTransaction, Consent, REPORTED_TRANSACTIONS_MAX, Recoveries, RecoveryResult, Source,
     Survey,
 };
-use crate::cluster::apply::{ids_exhausted, not_now};
+use crate::cluster::apply::{ids_exhausted, not_now, placement_mut};
 use crate::cluster::catalogue::{Catalogue, NodeState, Placement, Replica, ReplicaState};
 use crate::cluster::command::{Command, Rejection};
 use crate::cluster::restoring::TERM_MAX;
@@ -194,8 +194,8 @@ impl Recoveries {
         }
         for group in groups {
             // The topic may have been deleted since the plan was made.
-            if let Ok((_, placement)) = catalogue.placement_mut(*group) {
-                self.freeze(*group, placement);
+            if let Ok((_, mut placement)) = placement_mut(&mut catalogue.topics, *group) {
+                self.freeze(*group, &mut placement);
             }
         }
         let survives =
@@ -268,7 +268,7 @@ impl Recoveries {
         }
         let incarnation = catalogue.last_incarnation.checked_add(1).ok_or_else(ids_exhausted)?;
         let founder = ReplicaId::new(node, incarnation);
-        let (_, placement) = catalogue.placement_mut(group)?;
+        let (_, mut placement) = placement_mut(&mut catalogue.topics, group)?;
         placement.replicas = vec![Replica { id: founder, state: ReplicaState::Member }];
         placement.founders = vec![founder];
         placement.term = term;

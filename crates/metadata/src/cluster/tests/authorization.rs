@@ -198,7 +198,7 @@ fn a_cluster_holds_twenty_thousand_acls() {
     catalogue.apply(&add_acls(0..20_000)).unwrap();
     catalogue.apply(&add_acls(0..1)).unwrap();
     assert_eq!(kind(catalogue.apply(&add_acls(20_000..20_001))), Some(RejectionKind::Invalid));
-    let snapshot = CatalogueRecord::Snapshot { catalogue, users: Users::default(), at: Offset(0) };
+    let snapshot = CatalogueRecord::Snapshot { catalogue, at: Offset(0) };
     assert!(CatalogueRecord::decode(&snapshot.encode()) == Ok(snapshot));
 }
 

@@ -242,12 +242,10 @@ fn what_a_newer_program_wrote_stops_the_reader_and_is_never_skipped() {
 fn a_snapshot_with_numbers_that_cannot_be_is_refused() {
     let mut catalogue = founded();
     let at = Offset(1);
-    let sound =
-        CatalogueRecord::Snapshot { catalogue: catalogue.clone(), users: Default::default(), at }
-            .encode();
+    let sound = CatalogueRecord::Snapshot { catalogue: catalogue.clone(), at }.encode();
     CatalogueRecord::decode(&sound).unwrap();
     catalogue.topics.get_mut(&topic("log")).unwrap().id = duramen_model::TopicId(0);
-    let wrong = CatalogueRecord::Snapshot { catalogue, users: Default::default(), at }.encode();
+    let wrong = CatalogueRecord::Snapshot { catalogue, at }.encode();
     assert!(matches!(
         CatalogueRecord::decode(&wrong),
         Err(CatalogueRecordDecodeError::Unknown { .. })
@@ -309,7 +307,7 @@ proptest! {
         for (place, command) in std::iter::once(found).chain(commands).enumerate() {
             if place == written_at {
                 let catalogue = first.catalogue().unwrap().clone();
-                let snapshot = CatalogueRecord::Snapshot { catalogue, users: Default::default(), at: first.next() }.encode();
+                let snapshot = CatalogueRecord::Snapshot { catalogue, at: first.next() }.encode();
                 prop_assert_eq!(first.apply_record(first.next(), &snapshot), Ok(RecordReplayOutcome::Skipped));
                 records.push(snapshot);
             }
@@ -357,18 +355,10 @@ fn a_snapshot_that_came_late_is_passed_over_and_a_wrong_one_stops_the_reader() {
     let found = Command::Found { cluster_id: "c1".into(), node };
     let found = CatalogueRecord::Command { command: found, absent: Vec::new(), by: None }.encode();
     replay.apply_record(Offset(0), &found).unwrap();
-    let late = CatalogueRecord::Snapshot {
-        catalogue: Catalogue::default(),
-        users: Default::default(),
-        at: Offset(0),
-    };
+    let late = CatalogueRecord::Snapshot { catalogue: Catalogue::default(), at: Offset(0) };
     assert_eq!(replay.apply_record(Offset(1), &late.encode()), Ok(RecordReplayOutcome::Skipped));
     assert!(replay.catalogue().unwrap().is_founded());
-    let wrong = CatalogueRecord::Snapshot {
-        catalogue: Catalogue::default(),
-        users: Default::default(),
-        at: Offset(2),
-    };
+    let wrong = CatalogueRecord::Snapshot { catalogue: Catalogue::default(), at: Offset(2) };
     let diverged = replay.apply_record(Offset(2), &wrong.encode());
     assert_eq!(diverged, Err(ReplayError::Diverged { offset: Offset(2) }));
     let gap = replay.apply_record(Offset(7), &found);
@@ -459,12 +449,8 @@ fn a_change_of_access_control_applies_as_a_whole_or_not_at_all() {
     assert_eq!(change(Add(odd.clone())), Err(RejectionKind::Invalid));
     assert_eq!(change(Load(odd)), Err(RejectionKind::Invalid));
     assert!(!change(Switch { on: false }).unwrap().is_on);
-    let encoded = CatalogueRecord::Snapshot {
-        catalogue: catalogue.clone(),
-        users: Default::default(),
-        at: Offset(7),
-    }
-    .encode();
+    let encoded =
+        CatalogueRecord::Snapshot { catalogue: catalogue.clone(), at: Offset(7) }.encode();
     let Ok(CatalogueRecord::Snapshot { catalogue: read, .. }) = CatalogueRecord::decode(&encoded)
     else {
         panic!("a snapshot is read back");

@@ -1,7 +1,6 @@
 //! Tests that hidden topic settings take effect only once the cluster uses the protocol version that introduced them.
 
 use super::*;
-use crate::cluster::recovery::Recoveries;
 
 fn at_protocol_11() -> Catalogue {
     Catalogue { protocol: 11, ..founded() }
@@ -42,18 +41,17 @@ fn the_first_marker_of_the_store_stays_and_restarts_no_replica() {
     raise(&mut catalogue);
     for id in ["first", "second", ""] {
         catalogue.apply(&Command::keep_store_marker(id)).unwrap();
-        assert_eq!(catalogue.store_marker(), Some("first"));
+        assert_eq!(catalogue.store_marker.as_deref(), Some("first"));
     }
     assert_eq!(catalogue.topics["log"].settings.for_replica(1, PROTOCOL), TopicSettings::default());
 }
 
 #[test]
 fn only_topics_from_before_the_upgrade_or_from_a_backup_count_as_upgraded() {
-    let recoveries = Recoveries::default();
     let ids = [1, 2, 3, 4].map(duramen_model::TopicId);
-    assert_eq!(founded().is_upgraded_topic(ids[0], &recoveries), Some(false));
+    assert_eq!(founded().is_upgraded_topic(ids[0]), Some(false));
     let mut catalogue = at_protocol_11();
-    assert_eq!(catalogue.is_upgraded_topic(ids[0], &recoveries), None);
+    assert_eq!(catalogue.is_upgraded_topic(ids[0]), None);
     catalogue.apply(&Command::RaiseProtocol { protocol: PROTOCOL }).unwrap();
     catalogue.apply(&create("new", 1, 1)).unwrap();
     let restore = RestoreStep::Begin {
@@ -66,7 +64,7 @@ fn only_topics_from_before_the_upgrade_or_from_a_backup_count_as_upgraded() {
     };
     catalogue.restore(&restore).unwrap();
     assert_eq!(
-        ids.map(|id| catalogue.is_upgraded_topic(id, &recoveries)),
+        ids.map(|id| catalogue.is_upgraded_topic(id)),
         [Some(true), Some(false), Some(true), None]
     );
     assert_eq!(catalogue.fault(), None);

@@ -235,7 +235,7 @@ fn a_fourth_voter_waits_but_not_after_a_loss() {
     let after = BTreeSet::from(wanted);
     let waits = |cluster: &ReportingCluster, group| {
         let change = VoterChange { group, before: &before, after: &after, wanted: &wanted };
-        change.must_wait(&cluster.catalogue, &cluster.options.overrides)
+        change.must_wait(&cluster.catalogue, &cluster.catalogue.overrides)
     };
     assert!(waits(&cluster, GroupId::LOG) && waits(&cluster, GroupId::CONTROLLER));
     cluster.apply(&Command::Remove { node: NodeId(2) });

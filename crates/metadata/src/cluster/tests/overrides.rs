@@ -2,10 +2,10 @@
 
 use super::reporting_cluster::{Failure, MIB, ReportingCluster};
 use super::*;
-use crate::cluster::options::{ControllerRecord, OptionChange};
+use crate::cluster::options::OptionChange;
 use crate::cluster::overrides::{NodeMaintenance, PinState, PlacementChange};
+use crate::cluster::quotas::tests::{replay, stored};
 use crate::cluster::view::StopImpact;
-use duramen_model::Offset;
 
 const REPAIRS: ClusterBalancingMode = ClusterBalancingMode::Nothing;
 
@@ -27,7 +27,7 @@ fn leader(cluster: &ReportingCluster) -> u32 {
 }
 
 fn pin_state(cluster: &ReportingCluster) -> Option<&PinState> {
-    cluster.options.overrides.pin(GroupId::LOG).map(|pin| &pin.state)
+    cluster.catalogue.overrides.pin(GroupId::LOG).map(|pin| &pin.state)
 }
 
 fn move_to(nodes: &[u32]) -> PlacementChange {
@@ -85,7 +85,7 @@ fn a_pin_outlasts_one_of_its_nodes_but_not_another_replication_factor() {
     cluster.settle();
     cluster.apply(&Command::Leave { node: NodeId(2) });
     cluster.settle();
-    let pin = cluster.options.overrides.pin(GroupId::LOG).unwrap();
+    let pin = cluster.catalogue.overrides.pin(GroupId::LOG).unwrap();
     assert_eq!(pin.target, [1, 5, 3, 4].map(NodeId));
     cluster.set_factor("log", 3);
     cluster.settle();
@@ -95,10 +95,11 @@ fn a_pin_outlasts_one_of_its_nodes_but_not_another_replication_factor() {
 #[test]
 fn the_schema_topic_moves_with_fewer_replicas_than_its_factor_and_still_grows() {
     let mut cluster = ReportingCluster::of("abca", 1024 * MIB);
-    let schemas = cluster.catalogue.topics.get_mut("log").unwrap();
+    let mut schemas = cluster.catalogue.topics.get_mut("log").unwrap();
     schemas.replication_factor = 7;
     schemas.settings.0.insert("internal".into(), "schemas".into());
 
+    drop(schemas);
     cluster.apply(&Command::AddReplica { group: GroupId::LOG.raw(), node: NodeId(4) });
     assert_eq!(cluster.request(cancel()), None);
     cluster.settle();
@@ -124,7 +125,7 @@ fn requested_copies_do_not_hold_up_a_repair() {
     cluster.set_factor("short", 2);
     assert_eq!(cluster.step(REPAIRS, 100).len(), 64);
     cluster.apply(&Command::DeleteTopic { name: topic("many") });
-    assert!(cluster.options.overrides.is_empty());
+    assert!(cluster.catalogue.overrides.is_empty());
 }
 
 #[test]
@@ -194,20 +195,14 @@ fn nodes_in_maintenance_count_as_stopped_even_for_a_concurrent_request() {
 
 #[test]
 fn a_move_needs_the_protocol_and_is_in_snapshots_but_not_in_a_restored_cluster() {
-    let from_snapshot = |protocol, users| {
-        let catalogue = Catalogue { protocol, ..five_nodes().catalogue };
-        let snapshot = CatalogueRecord::Snapshot { catalogue, users, at: Offset(5) };
-        let mut replay = CatalogueLogReplayer::from(Offset(5));
-        replay.apply_record(Offset(5), &snapshot.encode()).unwrap();
-        replay
-    };
     let change = OptionChange::Placement(move_to(&[4]));
-    let record = ControllerRecord::Options { change, by: None }.encode();
+    let record = CatalogueRecord::Options { change, by: None }.encode();
     for (protocol, is_stored) in [(16, false), (17, true)] {
-        let mut replay = from_snapshot(protocol, Users::default());
-        replay.apply_record(replay.next(), &record).unwrap();
-        let restarted = from_snapshot(protocol, replay.users().clone());
-        assert_eq!(restarted.users().options().overrides.has_moves(), is_stored);
-        assert!(restarted.users().for_new_cluster().options().overrides.is_empty());
+        let mut first = replay(protocol, &five_nodes().catalogue);
+        first.apply_record(first.next(), &record).unwrap();
+        let mut restarted = stored(&replay(protocol, stored(&first))).clone();
+        assert_eq!(restarted.overrides.has_moves(), is_stored);
+        restarted.forget_old_cluster();
+        assert!(restarted.overrides.is_empty());
     }
 }

@@ -71,14 +71,14 @@ fn override_planner(cluster: &mut ReportingCluster, chance: &mut Chance) {
 
 /// Ends all maintenance, asserts that each move reaches its target unless a disk is too small, and releases the pins.
 fn finish_overrides(cluster: &mut ReportingCluster) {
-    for node in cluster.options.overrides.maintenance().clone().into_keys() {
+    for node in cluster.catalogue.overrides.maintenance().clone().into_keys() {
         cluster.request(PlacementChange::EndMaintenance { node });
     }
     cluster.settle();
     let blocked = BTreeMap::from_iter(cluster.inputs().blocked_partitions(&cluster.catalogue));
     let catalogue = cluster.catalogue.clone();
     for (group, .., placement) in catalogue.partitions() {
-        let Some(pin) = cluster.options.overrides.pin(group) else { continue };
+        let Some(pin) = cluster.catalogue.overrides.pin(group) else { continue };
         let has_arrived = !pin.is_moving() && pin.missing_nodes(&catalogue, placement).count() == 0;
         let lacks_room = blocked.get(&group).is_some_and(|reason| reason.contains("room"));
         assert!(has_arrived || lacks_room, "{pin:?}: {placement:?}");

@@ -199,6 +199,7 @@ fn a_recovered_topic_does_not_count_as_restored() {
     let mut fixture = Fixture::surveyed();
     fixture.apply(&fixture.reopen_from(2)).unwrap();
     fixture.begin(&[2]);
-    let Fixture { catalogue, recoveries, .. } = fixture;
-    assert_eq!(catalogue.is_upgraded_topic(catalogue.topics["t"].id, &recoveries), Some(false));
+    let Fixture { mut catalogue, recoveries, .. } = fixture;
+    catalogue.recoveries = recoveries.into();
+    assert_eq!(catalogue.is_upgraded_topic(catalogue.topics["t"].id), Some(false));
 }

@@ -1,7 +1,7 @@
 //! A simulated cluster whose nodes have zones and disks, and report to the planner. It checks every step.
 
 use super::*;
-use crate::cluster::options::{ClusterOptions, OptionChange};
+use crate::cluster::options::OptionChange;
 use crate::cluster::overrides::{NodeMaintenance, PlacementChange};
 use crate::cluster::view::{
     MemoryPoolStatus, NodeSelfReportedHealth, NodeStatusReport, NodeView, Reachability,
@@ -25,7 +25,6 @@ pub enum Failure {
 #[derive(Default)]
 pub struct ReportingCluster {
     pub catalogue: Catalogue,
-    pub options: ClusterOptions,
     pub capacities: BTreeMap<NodeId, u64>,
     pub sizes: BTreeMap<GroupId, u64>,
     pub queue_pool_bytes: BTreeMap<NodeId, u64>,
@@ -66,18 +65,18 @@ impl ReportingCluster {
         let absent =
             planner::nodes_to_avoid(&self.catalogue, &self.inputs().snapshot, command, &[]);
         self.catalogue.apply_avoiding(command, &absent).unwrap();
-        self.options.overrides.follow_command(&self.catalogue, command);
+        self.catalogue.change_overrides(|it, catalogue| it.follow_command(catalogue, command));
     }
 
     /// Applies an operator's change, and returns why it was rejected, if it was.
     pub fn request(&mut self, change: PlacementChange) -> Option<RejectionKind> {
-        let applied = self.options.apply(&mut self.catalogue, &OptionChange::Placement(change));
+        let applied = self.catalogue.apply_option(&OptionChange::Placement(change));
         applied.err().map(|rejection| rejection.kind)
     }
 
     pub fn start_maintenance(&mut self, node: NodeId) {
         let maintenance = NodeMaintenance { since_ms: 0, is_forced: false };
-        let counted = self.options.overrides.maintenance().keys().copied().collect();
+        let counted = self.catalogue.overrides.maintenance().keys().copied().collect();
         assert_eq!(
             self.request(PlacementChange::StartMaintenance { node, maintenance, counted }),
             None
@@ -85,7 +84,7 @@ impl ReportingCluster {
     }
 
     fn is_in_maintenance(&self, node: NodeId) -> bool {
-        self.options.overrides.maintenance().contains_key(&node)
+        self.catalogue.overrides.maintenance().contains_key(&node)
     }
 
     pub fn create(&mut self, name: &str, factor: u32, sizes: &[u64]) {
@@ -173,7 +172,7 @@ impl ReportingCluster {
                 },
             )
         });
-        let overrides = Arc::new(self.options.overrides.clone());
+        let overrides = Arc::clone(&self.catalogue.overrides);
         let snapshot = views.collect::<view::ClusterSnapshot>().with_overrides(overrides);
         PlannerInputs { snapshot, ..PlannerInputs::default() }
     }
@@ -191,7 +190,7 @@ impl ReportingCluster {
             {
                 kept.push((group, id));
             }
-            self.options.overrides.follow_command(&self.catalogue, step);
+            self.catalogue.change_overrides(|it, catalogue| it.follow_command(catalogue, step));
         }
         // A replica whose removal was revoked still votes, which its leader reports at once.
         for (group, id) in kept {
@@ -269,7 +268,7 @@ impl ReportingCluster {
         let has_changed = !groups.is_empty() || self.waiting != waited;
         let reports = Command::GroupsAre { groups };
         self.catalogue.apply(&reports).unwrap();
-        self.options.overrides.follow_command(&self.catalogue, &reports);
+        self.catalogue.change_overrides(|it, catalogue| it.follow_command(catalogue, &reports));
         has_changed
     }
 
@@ -298,7 +297,7 @@ impl ReportingCluster {
             let removed: Vec<_> = before.difference(&after).copied().collect();
             let change = VoterChange { group, before: &before, after: &after, wanted: &wanted };
             if check_removal(&replicas, &removed).is_ok()
-                && !change.must_wait(&self.catalogue, &self.options.overrides)
+                && !change.must_wait(&self.catalogue, &self.catalogue.overrides)
             {
                 return replicas.iter().map(|it| it.id).filter(|id| after.contains(id)).collect();
             }

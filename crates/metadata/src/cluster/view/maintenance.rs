@@ -2,9 +2,8 @@
 
 use super::{ClusterSnapshot, ReplicaCondition};
 use crate::cluster::catalogue::{Catalogue, ReplicaState};
-use crate::cluster::placement::majority;
 use crate::cluster::voters::FAULT_TOLERANT_VOTERS_MIN;
-use duramen_model::{GroupId, NodeId, ReplicaId};
+use duramen_model::{GroupId, NodeId, ReplicaId, majority};
 
 /// What stopping a node does to one Raft group, ordered from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

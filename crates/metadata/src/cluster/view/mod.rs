@@ -21,8 +21,7 @@ pub use status::{MemoryPoolStatus, NodeStatusReport, ReplicaStatus};
 use super::catalogue::{Catalogue, Node, NodeState, Placement, ReplicaState, SLOW_DISK_LABEL};
 use super::damage::{self, DAMAGED_LABEL};
 use super::overrides::PlacementOverrides;
-use super::placement::majority;
-use duramen_model::{GroupId, NodeId, ReplicaId};
+use duramen_model::{GroupId, NodeId, ReplicaId, majority};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

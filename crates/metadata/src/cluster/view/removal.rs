@@ -3,9 +3,8 @@
 //! The planner, `partition repair` and `node remove` run it before they change the catalogue. Their view is always a
 //! little old, so the partition's leader runs it again just before it proposes the membership change.
 
-use crate::cluster::placement::majority;
 use crate::injected::{InjectedBug, is_injected};
-use duramen_model::ReplicaId;
+use duramen_model::{ReplicaId, majority};
 
 /// What one replica can do for its Raft group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -76,7 +76,7 @@ pub(super) async fn checked_start(
     let groups = AffectedGroups::find(admin, node).await;
     let outage = groups.unaccepted_outage(is_forced);
     let others: Vec<_> = groups.counted.iter().copied().filter(|other| *other != node).collect();
-    let since_ms = admin.view.leadership.cluster_time().wall().0;
+    let since_ms = admin.view.live.time.wall().0;
     let maintenance = NodeMaintenance { since_ms, is_forced };
     let change = PlacementChange::StartMaintenance { node, maintenance, counted: groups.counted };
     let Some(outage) = outage else { return Ok(change) };
@@ -92,7 +92,7 @@ pub(super) async fn checked_start(
 pub(super) async fn describe(admin: &AdminService, node: NodeId) -> pb::NodeMaintenance {
     let name = admin.view.control.catalogue().node_argument(node);
     let off = pb::NodeMaintenance { node: node.0, name, ..pb::NodeMaintenance::default() };
-    let overrides = admin.view.leadership.conditions().overrides();
+    let overrides = admin.view.live.image.now().overrides.clone();
     let Some(maintenance) = overrides.maintenance().get(&node) else { return off };
     let groups = AffectedGroups::find(admin, node).await;
     let handover = (!groups.without_successor.is_empty())

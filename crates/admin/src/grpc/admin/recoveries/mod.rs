@@ -109,9 +109,8 @@ impl RecoveriesService {
 
     async fn progress(&self, lost: BTreeSet<NodeId>) -> GrpcResult<pb::RecoveryReport> {
         let catalogue = self.0.view.control.catalogue();
-        let users = self.0.view.control.users();
         let report =
-            blocking(move || report::describe(&catalogue, users.recoveries(), &lost)).await;
+            blocking(move || report::describe(&catalogue, &catalogue.recoveries, &lost)).await;
         Ok(Response::new(report))
     }
 }
@@ -130,12 +129,11 @@ impl pb::recoveries_server::Recoveries for RecoveriesService {
         };
         let consent = Consent { allows_empty: args.allow_empty, if_damaged };
         let lost = self.lost_nodes(&args.lost).await?;
-        let users = self.0.view.control.users();
         let catalogue = self.0.view.control.catalogue();
         let states = self.query_members(&catalogue, &lost).await?;
         let named = lost.clone();
         let planning = blocking(move || {
-            RecoveryPlan::new(&catalogue, users.recoveries(), &states, &named, consent)
+            RecoveryPlan::new(&catalogue, &catalogue.recoveries, &states, &named, consent)
         });
         if let Some(plan) = planning.await? {
             if args.dry_run {
@@ -160,7 +158,7 @@ impl pb::recoveries_server::Recoveries for RecoveriesService {
         request: Request<pb::ReleaseRetainedRequest>,
     ) -> GrpcResult<pb::ReleaseRetainedResponse> {
         let (caller, _) = self.0.split_mutating_request(request)?;
-        let replicas = self.confirm().await?.users().recoveries().retained.len() as u32;
+        let replicas = self.confirm().await?.recoveries.retained.len() as u32;
         self.store(&caller, RecoveryStep::Release).await?;
         Ok(Response::new(pb::ReleaseRetainedResponse { replicas }))
     }

@@ -54,8 +54,7 @@ impl AdminService {
         auth: &CallerAuthorizer,
     ) -> Result<pb::UpgradeCheck, Refusal> {
         // An ACL that was just added at another node must count.
-        let users = users::read_confirmed_users(&*self.view.control, CALL_MAX).await?;
-        let catalogue = self.view.control.catalogue();
+        let catalogue = users::confirm_catalogue(&*self.view.control, CALL_MAX).await?;
         let mut check = pb::UpgradeCheck {
             protocol: catalogue.protocol,
             protocol_available: catalogue.protocol_to_raise().unwrap_or(catalogue.protocol),
@@ -79,8 +78,9 @@ impl AdminService {
             }
         }
         let has_provider = auth.renames_provider_accounts();
-        let finding =
-            move || obstacles::find(&catalogue.access.policy, users.quotas(), &uses, has_provider);
+        let finding = move || {
+            obstacles::find(&catalogue.access.policy, &catalogue.quotas, &uses, has_provider)
+        };
         check.obstacles.extend(blocking(finding).await);
         Ok(check)
     }
