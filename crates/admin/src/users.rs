@@ -44,6 +44,7 @@ pub(crate) async fn change_quota(
 ) -> Result<(), ControlError> {
     // Validate first, so that an invalid name or rate is written to neither the controller's log nor the audit log.
     change.check()?;
+    change.check_new_user()?;
     let what = change.to_string();
     audit_and_await_change(
         control,

@@ -12,9 +12,6 @@ use duramen_model::escape::one_line;
 use duramen_model::{NodeId, Timestamp};
 use serde::Serialize;
 
-/// The kinds of alert whose subject is the same for every node that raises them, although the sentences differ.
-const SHARED_KINDS: [&str; 2] = ["node_lost", "open_transaction"];
-
 /// Arguments of `duramen alerts`.
 #[derive(Debug, Args)]
 pub struct AlertsArgs {
@@ -158,7 +155,7 @@ impl ClusterAlerts {
             let is_same = |other: &Alert| {
                 (&other.kind, &other.subject, other.ended_ms)
                     == (&alert.kind, &alert.subject, alert.ended_ms)
-                    && (other.sentence == alert.sentence || SHARED_KINDS.contains(&&*alert.kind))
+                    && shared_part(other) == shared_part(alert)
             };
             let name = node.map(NodeNameAndAddress::full);
             match distinct.iter_mut().find(|(other, _)| is_same(other)) {
@@ -175,6 +172,16 @@ impl ClusterAlerts {
             (false, false) => paragraphs.push(missing),
         }
         paragraphs.join("\n")
+    }
+}
+
+/// Returns the part of an alert's sentence that is the same at all nodes that raise it about the same thing.
+fn shared_part(alert: &Alert) -> &str {
+    match alert.kind.as_str() {
+        "node_lost" => "",
+        // The partition's name.
+        "open_transaction" => alert.sentence.split(':').next().unwrap_or_default(),
+        _ => &alert.sentence,
     }
 }
 

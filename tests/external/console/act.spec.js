@@ -138,7 +138,7 @@ test("edit the policy", async ({ page, nodes }) => {
     await press("Add");
   };
   await page.goto(`${nodes.urls[0]}#/access`);
-  await add("root", "*", ["all actions"]);
+  await add("root", "*", ["all except peer"]);
   await sees("Added 1 ACL");
   await add("role:staff, *", "orders-*", ["produce", "consume"]);
   await fails("leave out commas");
@@ -177,7 +177,7 @@ test("edit the policy", async ({ page, nodes }) => {
   expect(policy().on).toBe(true);
   nodes.run("acl add alice * admin");
   await press("Turn off");
-  await sees("not enforced");
+  await sees("switched off");
   expect(policy().on).toBe(false);
 });
 

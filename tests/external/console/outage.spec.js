@@ -28,8 +28,11 @@ test("a frozen node is reported within seconds, and is not called healthy", asyn
 test("a lost node has one alert, and a next step", async ({ page }) => {
   const cluster = shared();
   const { follow, sees } = user(page);
+  cluster.run("topic create orders");
   await cluster.lose(2);
-  await cluster.open(page, "cluster");
+  await cluster.open(page, "topic?topic=orders");
+  await sees("n3: away");
+  await follow("Cluster");
   await expect(page.locator(".finding code")).toHaveText("duramen node remove n3");
   await look(page, "cluster-lost-node");
   await follow("A node is lost");
@@ -73,4 +76,6 @@ test("a super user signs in at a node that has lost the majority", async ({ page
   await sees(/Overview.*needs attention/s);
   await follow("Actors");
   await sees("components on this node");
+  await follow("Topics");
+  await expect(page.locator("tbody tr", { hasText: "orders" })).toContainText(/unavailable|no leader/);
 });

@@ -67,6 +67,26 @@ test("Download results and Live tail use what was typed", async ({ page, cluster
   await expect(page.getByLabel("Key is")).toHaveValue("b");
 });
 
+test("a reset that stops at an open transaction counts the records that are read again", async ({ page, cluster }) => {
+  const { press, sees } = user(page);
+  cluster.create("replayed");
+  cluster.run("topic transfer replayed/0 --to n2");
+  cluster.run("produce replayed a b");
+  cluster.run("group reset replayer --topic replayed --to 2");
+  await writeUncommitted(cluster.brokers[1], "unfinished", "replayed", cluster.rootTls);
+  cluster.run("produce replayed c d");
+  await cluster.open(page, "group?group=replayer", cluster.token("root"));
+  // A consumer of uncommitted records gets this far. `group reset` stops at the transaction.
+  const commit = { group: "replayer", positions: [{ topic: "replayed", offset: 5 }] };
+  await page.evaluate(
+    `import("/console/api.js").then((api) => api.call("Groups/CommitPositions", ${JSON.stringify(commit)}))`,
+  );
+  await press("Reset offsets");
+  await page.getByLabel("Move to").selectOption("The end");
+  await press("Preview");
+  await sees(/cannot move past its start.*read 3 records again and skip 0/s);
+});
+
 test("a search says that an open transaction holds records back", async ({ page, cluster }) => {
   const { press, sees, produce } = user(page);
   cluster.create("held");

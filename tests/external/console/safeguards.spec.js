@@ -159,6 +159,9 @@ test("the quota dialog reads rates as the command line does", async ({ page }) =
   await type("Write per second", "10KB");
   await press("Save");
   await fails("to change the default quota");
+  await type("User", "User:carol");
+  await press("Save");
+  await fails('write the name as "carol"');
   await type("User", "carol");
   await type("Write per second", " ");
   await press("Save");

@@ -25,7 +25,7 @@ async function ask(socket, key, version, body) {
 }
 
 test("a share group shows what is in flight, and with which member", async ({ page, nodes }) => {
-  const { follow, sees } = user(page);
+  const { follow, press, sees } = user(page);
   await nodes.start();
   const [host, port] = JSON.parse(readFileSync(join(nodes.directory, "n1/ports.json"), "utf8")).kafka.split(":");
   const socket = connect(Number(port), host);
@@ -45,4 +45,8 @@ test("a share group shows what is in flight, and with which member", async ({ pa
   await look(page, "share-group");
   socket.destroy();
   await sees(/0–2\s+waiting/);
+  await press("Reset offsets");
+  await page.getByLabel("Move to").selectOption("The start");
+  await press("Preview");
+  await sees("delivered, even acknowledged ones");
 });

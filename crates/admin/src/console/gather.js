@@ -89,6 +89,12 @@ export async function partitionsOf({ name, partitions }, prefersLeaders = false)
   return { found, records, end: total((state) => state.high_watermark), size: total((state) => state.size_bytes) };
 }
 
+/** Returns a partition's state. A replica also runs while its partition cannot store records. @param {Partition} it */
+export const stateOf = ({ state, reason }) => (state === "serving" && reason ? "unavailable" : state);
+
+/** The note for users who may see only some of a group's topics. */
+export const PARTIAL_LAG = "Offsets and lag cover only the topics that you may consume.";
+
 /**
  * Returns the groups of all nodes, and a notice for each node that does not respond.
  * @param {MetadataResponse} cluster
@@ -119,7 +125,7 @@ export async function allGroups(cluster) {
  * groups that it leaves out.
  */
 export function lagByTopic() {
-  /** @type {{lags: {topic: string, group: string, lag: number}[], missing: string[]}} */
+  /** @type {{lags: {topic: string, group: string, lag?: number}[], missing: string[]}} */
   let known = { lags: [], missing: [] };
   let askedAt = -Infinity;
   return async (/** @type {MetadataResponse} */ cluster) => {
@@ -135,10 +141,14 @@ export function lagByTopic() {
       return topics.map(([topic, all]) => ({
         topic,
         group,
-        lag: all.reduce((sum, one) => sum + (one.unread ?? 0), 0),
+        lag: all.some(({ unread }) => unread === undefined)
+          ? undefined
+          : all.reduce((sum, one) => sum + (one.unread ?? 0), 0),
       }));
     });
-    known = { lags: (await Promise.all(lags)).flat().sort((a, b) => b.lag - a.lag), missing };
+    // An unknown lag may be the largest.
+    const rank = (/** @type {{lag?: number}} */ { lag }) => lag ?? Number.MAX_VALUE;
+    known = { lags: (await Promise.all(lags)).flat().sort((a, b) => rank(b) - rank(a)), missing };
     askedAt = performance.now();
     return known;
   };

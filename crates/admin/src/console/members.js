@@ -38,8 +38,13 @@ async function askEach(cluster, nodes, what, ask) {
  */
 function merged(alerts, silent) {
   const subjects = silent.map((id) => `node ${id}`);
-  const isShared = (/** @type {NodeAlert} */ one) => subjects.includes(one.subject) || one.kind === "open_transaction";
-  const groups = Map.groupBy(alerts, (one) => (!one.ended_ms && isShared(one) ? one.subject : one));
+  /** @param {NodeAlert} one */
+  const keyOf = (one) => {
+    // All alerts about partitions have one subject. The sentence begins with the partition's name.
+    if (one.kind === "open_transaction") return one.sentence.split(":")[0];
+    return subjects.includes(one.subject) ? one.subject : one;
+  };
+  const groups = Map.groupBy(alerts, (one) => (one.ended_ms ? one : keyOf(one)));
   return [...groups].map(([key, same]) => {
     if (typeof key !== "string") return key;
     const first = same.find(({ kind }) => ["node_lost", "open_transaction"].includes(kind)) ?? {

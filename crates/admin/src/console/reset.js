@@ -3,10 +3,15 @@
 
 /** @import {FetchRequest, GroupDescription, GroupPartition, MetadataTopic} from "duramen" */
 /** @import {Asking} from "./widgets.js" */
-/** @typedef {{topic: string, partition: number, before?: number, offset: number, start: number, end: number}} Move */
+/**
+ * `end` is the stable offset, which an open transaction keeps below `logEnd`.
+ * @typedef {{topic: string, partition: number, before?: number, offset: number, start: number, end: number,
+ *   logEnd: number}} Move
+ */
 import { call } from "./api.js";
 import { h } from "./dom.js";
 import { count, plural, sum, ZONE } from "./format.js";
+import { lacks } from "./permissions.js";
 import { Reader } from "./scan.js";
 import { ask, checkName, choice, field, muted, nameField, table } from "./widgets.js";
 
@@ -23,9 +28,9 @@ async function moveOf(topic, partition, before, { to, at }) {
   /** @param {Partial<FetchRequest>} from */
   const find = (from) => reader.fetch({ ...from, max_records: 1, max_bytes: 1 });
   // A linearizable fetch of records would wait for open transactions.
-  await reader.findLogEnd(true);
+  const logEnd = await reader.findLogEnd(true);
   const { base_offset: start, high_watermark: end } = await find({ start: true, holes: true });
-  const place = { topic: topic.name, partition, before, start };
+  const place = { topic: topic.name, partition, before, start, logEnd: Math.max(logEnd, end) };
   if (to === "time") {
     const { base_offset, high_watermark } = await find({ timestamp_ms: Date.parse(at) });
     return { ...place, offset: base_offset, end: high_watermark };
@@ -52,10 +57,10 @@ async function plan(known, given, asking) {
   return moves;
 }
 
-/** @param {Move[]} moves */
-function preview(moves) {
+/** @param {Move[]} moves @param {boolean} isShareGroup */
+function preview(moves, isShareGroup) {
   // As for the lag, all stored records of a partition without a committed offset are unread.
-  const next = (/** @type {Move} */ { before, start, end }) => Math.min(Math.max(before ?? 0, start), end);
+  const next = (/** @type {Move} */ { before, start, logEnd }) => Math.min(Math.max(before ?? 0, start), logEnd);
   const again = sum(moves, (move) => Math.max(next(move) - move.offset, 0));
   const skipped = sum(moves, (move) => Math.max(move.offset - next(move), 0));
   const list = table("Preview", moves, {
@@ -64,15 +69,20 @@ function preview(moves) {
     "#After": ({ offset }) => count(offset),
     "#Lag after": ({ offset, end }) => count(end - offset),
   });
-  const effect = `The group will read ${plural(again, "record")} again and skip ${count(skipped)}.`;
+  const effect = isShareGroup
+    ? "All records from the new offset on are delivered, even acknowledged ones. Unsettled records before it are skipped."
+    : `The group will read ${plural(again, "record")} again and skip ${count(skipped)}. Holes in the offsets count as records.`;
+  const isHeld = moves.some(({ offset, end, logEnd }) => offset === end && end < logEnd);
   return [
     h("div.card", {}, list),
-    h("p", { role: "status" }, `${effect} Holes in the offsets count as records. Nothing is changed yet.`),
+    isHeld &&
+      h("p.notice.warn", {}, "An open transaction holds records back, and the offset cannot move past its start."),
+    h("p", { role: "status" }, `${effect} Nothing is changed yet.`),
   ];
 }
 
 /** @param {GroupDescription} description */
-export function resetPositions({ group, coordinator: node, members, partitions }) {
+export function resetPositions({ group, group_type, coordinator: node, members, partitions }) {
   const topics = [...new Set(partitions.map(({ topic }) => topic))].map((topic) => [topic]);
   let to = "";
   /** The previewed changes for the form's current values. @type {Move[] | undefined} */
@@ -109,7 +119,8 @@ export function resetPositions({ group, coordinator: node, members, partitions }
         to === "by" && field("Records", "at", { type: "number", placeholder: "-100 goes back", required }),
       ),
       to === "time" && muted(`The time is in the zone ${ZONE}.`),
-      moves && [preview(moves), nameField(group)],
+      lacks("admin") && muted("Offsets in topics that you may not consume are neither shown nor reset."),
+      moves && [preview(moves, group_type === "share"), nameField(group)],
     ];
   };
   const verb = () => (moves ? "Reset" : "Preview");

@@ -9,7 +9,18 @@ import { href, param, refresh, setParams } from "./route.js";
 import { showFailure, showSuccess } from "./toasts.js";
 
 const GOOD = ["running", "serving", "alive", "active", "healthy", "done"];
-const BAD = ["quarantined", "dead", "hung", "panic", "panicked", "failed", "no_leader", "no_majority", "disk_full"];
+const BAD = [
+  "quarantined",
+  "dead",
+  "hung",
+  "panic",
+  "panicked",
+  "failed",
+  "no_leader",
+  "no_majority",
+  "disk_full",
+  "unavailable",
+];
 const NEUTRAL = ["Empty", "Stable", "unknown", "internal", "removed", "left", "ended", "controller", "this node"];
 
 /** @param {string} state */

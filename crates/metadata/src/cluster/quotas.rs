@@ -1,7 +1,7 @@
 //! Quotas on the bytes per second that each user may write and read at one node.
 
 use super::command::{Rejection, RejectionKind};
-use crate::access::is_subject;
+use crate::access::{is_subject, read_subject};
 use duramen_model::DetailedReason;
 use duramen_model::released_texts::{NO_DEFAULT_QUOTA, NO_QUOTA};
 use serde::{Deserialize, Serialize};
@@ -107,6 +107,25 @@ impl QuotaChange {
                 Err(Rejection::invalid("a rate must be at least 1 byte per second"))
             }
             _ => Ok(()),
+        }
+    }
+
+    /// Refuses to set a rate for a name that no client can have. Earlier releases stored such quotas, so
+    /// [`UserQuotas::apply`] still accepts them.
+    ///
+    /// # Errors
+    /// Returns a [`Rejection`] that says how to write the name.
+    pub fn check_new_user(&self) -> Result<(), Rejection> {
+        let Self::Alter { user: Some(user), write, read } = self else { return Ok(()) };
+        if ![write, read].iter().any(|rate| matches!(rate, RateChange::Set(_))) {
+            return Ok(());
+        }
+        match read_subject(user) {
+            Ok(name) if name == user => Ok(()),
+            Ok(name) => Err(Rejection::invalid(format!(
+                "a quota for {user:?} would limit no client; write the name as {name:?}"
+            ))),
+            Err(error) => Err(Rejection::invalid(error.to_string())),
         }
     }
 }

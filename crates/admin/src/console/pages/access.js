@@ -51,12 +51,12 @@ function addRule() {
     h(
       "div.row.checks",
       { role: "group", "aria-label": "Actions" },
-      [...ACTIONS, "*"].map((name) => field(name === "*" ? "all actions" : name, name, { type: "checkbox" })),
+      [...ACTIONS, "*"].map((name) => field(name === "*" ? "all except peer" : name, name, { type: "checkbox" })),
     ),
     muted("A deny ACL takes precedence over all allow ACLs."),
   ];
   ask("New ACL", "Add", fields, async (given) => {
-    const actions = given["*"] ? ["*"] : ACTIONS.filter((name) => given[name]);
+    const actions = (given["*"] ? ["*", "peer"] : ACTIONS).filter((name) => given[name]);
     if (!actions.length) throw new Error("choose at least one action");
     const lines = actions.map((action) => lineOf("p", given.subject, given.object, action, given.effect));
     await call("Admin/ChangeAccess", { add: lines.join("\n") });
@@ -114,7 +114,7 @@ function turnOff() {
     "Every client that reaches a node may then do everything. Access settings of individual nodes still apply.";
   const act = async () => {
     await call("Admin/ChangeAccess", { switch: false });
-    return "The policy is not enforced";
+    return "Access control is off, except at nodes with the setting access.enabled";
   };
   ask("Turn access control off", "Turn off", () => h("p.notice.bad", {}, warning), act, "danger");
 }
@@ -158,7 +158,7 @@ export const access = () => async () => {
       heading(
         "Access",
         [
-          badge(on ? "enforced" : "not enforced", on ? "good" : "warn"),
+          badge(on ? "enforced" : "switched off", on ? "good" : "warn"),
           ` Change ${generation}`,
           here && `; at this node ${here}`,
         ],

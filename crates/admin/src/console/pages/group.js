@@ -8,7 +8,8 @@ import { bar, chart, rate, sample } from "../charts.js";
 import { h } from "../dom.js";
 import { groupFinding } from "../explain.js";
 import { count, millis, perSecond, sum } from "../format.js";
-import { allGroups, nodeName } from "../gather.js";
+import { allGroups, nodeName, PARTIAL_LAG } from "../gather.js";
+import { lacks } from "../permissions.js";
 import { resetPositions } from "../reset.js";
 import { param } from "../route.js";
 import { badge, button, card, firstOf, footnote, heading, link, muted, paged, table } from "../widgets.js";
@@ -105,7 +106,7 @@ export function group() {
         badge(group.state),
         button("Reset offsets", () => resetPositions(group)),
       ),
-      card("Progress", firstOf(group.findings.map(groupFinding))),
+      card("Progress", firstOf(group.findings.map(groupFinding)), lacks("admin") && footnote(PARTIAL_LAG)),
       h(
         "div.charts",
         {},

@@ -6,7 +6,7 @@ import { call } from "../api.js";
 import { sample, spark } from "../charts.js";
 import { verdict } from "../explain.js";
 import { count, millis } from "../format.js";
-import { allGroups, nodeName } from "../gather.js";
+import { allGroups, nodeName, PARTIAL_LAG } from "../gather.js";
 import { lacks } from "../permissions.js";
 import { badge, card, empty, filterBox, footnote, heading, link, paged, passes, table, warnings } from "../widgets.js";
 
@@ -49,7 +49,7 @@ export const groups = () => async () => {
       "",
       list(),
       paged(all, ROWS).pager,
-      lacks("admin") && footnote("Only the groups that you may describe are listed."),
+      lacks("admin") && footnote(`Only the groups that you may describe are listed. ${PARTIAL_LAG}`),
     ),
   ];
 };

@@ -1,6 +1,6 @@
 // The partitions, groups and settings of a topic.
 
-/** @import {MetadataResponse, MetadataTopic, Partition} from "duramen" */
+/** @import {MetadataResponse, MetadataTopic, NodeStatus, Partition} from "duramen" */
 /** @import {Child} from "../dom.js" */
 /** @import {Page} from "../route.js" */
 
@@ -9,7 +9,7 @@ import { bar, chart, rate, sample } from "../charts.js";
 import { h } from "../dom.js";
 import { explanation, troubles } from "../explain.js";
 import { bytes, count, exactTime, perSecond, plural, sum } from "../format.js";
-import { findTopic, lagByTopic, nodeName, partitionsOf } from "../gather.js";
+import { findTopic, lagByTopic, nodeName, partitionsOf, stateOf } from "../gather.js";
 import { lacks } from "../permissions.js";
 import { produce } from "../produce.js";
 import { href, pageName, param } from "../route.js";
@@ -62,8 +62,10 @@ export function topicHeading(topic, stored) {
   ];
 }
 
-/** @type {(cluster: MetadataResponse, topic: MetadataTopic, found: Map<number, Partition>) => Node} */
-function partitions(cluster, topic, found) {
+/**
+ * @type {(cluster: MetadataResponse, topic: MetadataTopic, found: Map<number, Partition>, nodes?: NodeStatus[]) => Node}
+ */
+function partitions(cluster, topic, found, nodes) {
   const { rows, pager } = paged(
     topic.partitions.map((placed) => ({ ...placed, is: found.get(placed.partition) })),
     ROWS,
@@ -71,12 +73,17 @@ function partitions(cluster, topic, found) {
   const size = sum([...found.values()], (state) => state.size_bytes);
   /** @type {(id: number, state?: Partition) => Node} */
   const follower = (id, state) => {
+    const presence = nodes?.find((node) => node.id === id)?.presence;
+    if (presence && presence !== "alive") return badge(`${nodeName(cluster, id)}: away`, "warn");
     const lag = state?.replicas.find(({ node }) => node === id)?.lag;
-    return badge(nodeName(cluster, id) + (lag ? `: ${count(lag)} behind` : ""), lag ? "warn" : "");
+    return badge(
+      nodeName(cluster, id) + (lag ? `: ${count(lag)} Raft ${lag === 1 ? "entry" : "entries"} behind` : ""),
+      lag ? "warn" : "",
+    );
   };
   const list = table("Partitions", rows, {
     Partition: ({ partition }) => link(`${topic.name}/${partition}`, "records", { topic: topic.name, partition }),
-    State: ({ is }) => (is ? [badge(is.state), prose(withCode(is.reason))] : "–"),
+    State: ({ is }) => (is ? [badge(stateOf(is)), prose(withCode(is.reason))] : "–"),
     Leader: ({ leader, is }) =>
       leader
         ? [nodeName(cluster, leader), " ", is?.role !== "leader" && badge("unconfirmed", "warn")]
@@ -88,7 +95,7 @@ function partitions(cluster, topic, found) {
     "#End": ({ is }) => count(is?.high_watermark),
     "#Size": ({ is }) => bar(is?.size_bytes, size, bytes),
   });
-  return card("", list, pager);
+  return card("", list, pager, !nodes && footnote("Followers are listed whether or not their nodes are running."));
 }
 
 /** Renders the compaction status of each partition's leader. @type {(name: string, found: Partition[]) => Child} */
@@ -119,21 +126,22 @@ export function topic() {
     const { cluster, topic } = await findTopic(name);
     /** @type {string[]} */
     const unread = [];
-    const [{ found, records, size, end }, { lags, missing }, described, explained, defaults] = await Promise.all([
-      partitionsOf(topic, true),
-      findLags(cluster),
-      call("Admin/DescribeTopic", { name }).catch(({ message }) => {
-        unread.push(`Details of the topic are missing: ${message}`);
-      }),
-      lacks("observe") ? undefined : optional(call("Observe/Explain")),
-      known ?? nodeDefaults(),
-    ]);
+    const [{ found, records, size, end }, { lags, missing }, described, explained, status, defaults] =
+      await Promise.all([
+        partitionsOf(topic, true),
+        findLags(cluster),
+        call("Admin/DescribeTopic", { name }).catch(({ message }) => {
+          unread.push(`Details of the topic are missing: ${message}`);
+        }),
+        lacks("observe") ? undefined : optional(call("Observe/Explain")),
+        lacks("describe") ? undefined : optional(call("Admin/ClusterStatus")),
+        known ?? nodeDefaults(),
+      ]);
     known = defaults;
     const waits = troubles(explained).filter(({ subject }) => subject.startsWith(`node/partitions/${name}/`));
     const [ends, kept, sizes] = Object.entries({ end, records, size }).map(([what, value]) =>
       sample(`${what} ${topic.id}`, value),
     );
-    const hasHoles = [...found.values()].some((state) => state.compaction?.cold_files);
     const readers = lags.filter((lag) => lag.topic === name);
     const settings = settingsOf(described ?? undefined);
     const retention = settings.has("internal") ? {} : retentionOf(settings, defaults);
@@ -145,18 +153,19 @@ export function topic() {
         "div.charts",
         {},
         chart("Appended", rate(ends), perSecond(count)),
-        chart(hasHoles ? "Offsets" : "Records", kept, count),
+        chart("Offsets", kept, count),
         chart("Size", sizes, bytes),
       ),
-      partitions(cluster, topic, found),
+      partitions(cluster, topic, found, status?.nodes),
       compaction(name, [...found.values()]),
       readers.length + missing.length > 0 &&
         card(
           "Consumer groups",
           table("Groups", readers, {
             Group: ({ group }) => link(group, "group", { group }),
-            "#Lag": ({ lag }) => bar(lag, records ?? lag),
+            "#Lag": ({ lag }) => (lag === undefined ? "unknown" : bar(lag, records ?? lag)),
           }),
+          lacks("admin") && footnote("Only the groups that you may describe are listed."),
           missing.map(footnote),
         ),
       !!described &&

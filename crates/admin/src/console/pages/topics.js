@@ -6,7 +6,7 @@
 import { call, optional } from "../api.js";
 import { bar, rate, sample, spark } from "../charts.js";
 import { bytes, count, plural, sum } from "../format.js";
-import { isInternal, lagByTopic, partitionsOf } from "../gather.js";
+import { isInternal, lagByTopic, partitionsOf, stateOf } from "../gather.js";
 import { lacks } from "../permissions.js";
 import { param } from "../route.js";
 import { createTopic } from "../topic-actions.js";
@@ -33,9 +33,9 @@ const ROWS = 20;
 /** @param {MetadataTopic} topic @param {boolean} mayDescribe */
 async function rowOf(topic, mayDescribe) {
   const { found, records, size, end } = mayDescribe ? await partitionsOf(topic) : { found: new Map() };
-  const faulty = [...found.values()].find(({ state }) => state !== "serving");
+  const faulty = [...found.values()].map(stateOf).find((state) => state !== "serving");
   const isLed = topic.partitions.every(({ leader }) => leader);
-  const state = faulty?.state ?? (!isLed ? "no_leader" : !mayDescribe ? "" : end === undefined ? "unknown" : "serving");
+  const state = faulty ?? (!isLed ? "no_leader" : !mayDescribe ? "" : end === undefined ? "unknown" : "serving");
   return { ...topic, records, size, state, rates: rate(sample(`end ${topic.id}`, end)) };
 }
 
@@ -84,7 +84,9 @@ export function topics() {
             ),
           "#Largest lag": ({ name }) => {
             const worst = lags.find(({ topic }) => topic === name);
-            return worst ? link(count(worst.lag), "group", { group: worst.group }) : "–";
+            return worst
+              ? link(worst.lag === undefined ? "unknown" : count(worst.lag), "group", { group: worst.group })
+              : "–";
           },
         },
         { key: ({ name }) => name, none: empty("There is no topic that you may use.") },
