@@ -560,7 +560,10 @@ mod tests {
     async fn an_upgrade_does_not_finish_by_itself() {
         let mut replay = founded_cluster(duramen_model::PROTOCOL);
         let mut maintenance = maintenance_of(&replay, Arc::new(IdleReplicas));
-        assert_eq!(maintenance.control.catalogue().protocol_to_raise(), Some(2));
+        assert_eq!(
+            maintenance.control.catalogue().protocol_to_raise(),
+            Some(duramen_model::PROTOCOL)
+        );
         elect(&maintenance.control);
         maintenance.confirmed_term = Some(Term(3));
         // Store the leader's report, for which each round would otherwise wait.

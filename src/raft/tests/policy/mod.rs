@@ -48,6 +48,7 @@ impl GroupEnvironment for FakeEnvironment {
         let view = |node: NodeId| NodeView {
             reachability: Reachability::Reachable,
             condition: self.condition(node),
+            status: Some(Arc::default()),
             ..NodeView::default()
         };
         let nodes = self.connected.iter().copied().chain([1]).map(NodeId);
