@@ -29,8 +29,8 @@ use duramen_frontends::net::authenticator::{
 use duramen_frontends::net::quota::ClientQuotaEnforcer;
 use duramen_guards::tls::FileStamp;
 use duramen_metadata::access::{
-    AuditSink, Evaluator, Gate, Policies, PolicyState, ReleasedRules, RequiredTokenClaims,
-    STALE_POLICY, TokenKeys,
+    AuditSink, Evaluator, Gate, Policies, PolicyDoubt, PolicyState, ReleasedRules,
+    RequiredTokenClaims, TokenKeys,
 };
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::{Clock, Feature};
@@ -412,10 +412,8 @@ impl AccessControlManager {
             AccessPolicyStatus::Off => PolicyState::Off,
             AccessPolicyStatus::Unknown
             | AccessPolicyStatus::Saved
-            | AccessPolicyStatus::Awaited => {
-                PolicyState::Unknown("its catalogue is not up to date yet".into())
-            }
-            AccessPolicyStatus::Doubtful => PolicyState::Unknown(STALE_POLICY.into()),
+            | AccessPolicyStatus::Awaited => PolicyState::Unknown(PolicyDoubt::Loading),
+            AccessPolicyStatus::Doubtful => PolicyState::Unknown(PolicyDoubt::Stale),
             AccessPolicyStatus::On => self.state_of(
                 Evaluator::of(&catalogue.access.policy).map_err(|error| error.to_string()),
             ),

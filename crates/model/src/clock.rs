@@ -33,19 +33,33 @@ pub trait Clock: Send + Sync + fmt::Debug + 'static {
     /// Returns the wall-clock time. It may jump, so it is never used for decisions about waiting, leases or
     /// acknowledgements.
     fn wall(&self) -> Timestamp;
-    /// Returns whether something may expire by [`Clock::wall`]. A node that has peers must first hear from them.
+    /// Returns how far [`Clock::wall`] can be trusted. Every request asks, so this must take no lock.
+    fn trust(&self) -> TimeTrust {
+        TimeTrust::Confirmed
+    }
+    /// Returns whether data may expire by [`Clock::wall`].
     fn is_confirmed(&self) -> bool {
-        true
+        self.trust() == TimeTrust::Confirmed
     }
-    /// Returns whether [`Clock::wall`] is confirmed, or the node has a quorum without the peers that could confirm it.
-    fn is_authoritative(&self) -> bool {
-        self.is_confirmed()
-    }
-    /// Returns whether [`Clock::wall`] is only this machine's time, because the node has heard none of the peers that it
-    /// needs for a quorum.
-    fn is_unchecked(&self) -> bool {
-        false
-    }
+}
+
+/// How far a node can trust its wall-clock time, from least to most.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum TimeTrust {
+    /// The node has heard none of the peers that it needs for a quorum.
+    Unchecked,
+    /// The node has heard some peers, but no majority agrees on the time.
+    Unconfirmed,
+    /// The node is a quorum by itself, and has heard no peer. Its clock judges tokens, but expires no data.
+    OwnQuorum,
+    /// A majority agrees on the time, or the node has no peers.
+    Confirmed,
+}
+
+impl TimeTrust {
+    /// All values, each at the index of its discriminant.
+    pub const ALL: [Self; 4] =
+        [Self::Unchecked, Self::Unconfirmed, Self::OwnQuorum, Self::Confirmed];
 }
 
 /// The machine's clocks.

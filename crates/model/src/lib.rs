@@ -28,7 +28,7 @@ mod unsyncable;
 
 pub use caller::{Caller, Proof};
 pub use chance::Chance;
-pub use clock::{Clock, ManualClock, SystemClock, Timestamp};
+pub use clock::{Clock, ManualClock, SystemClock, TimeTrust, Timestamp};
 pub use detailed_reason::DetailedReason;
 pub use feature::Feature;
 pub use identity::{GroupId, NodeId, NodeNames, NodeNotFound, ReplicaId, TopicId, find_node};

@@ -5,7 +5,7 @@
 //! cut off or its own clock jumps.
 
 use duramen_metadata::injected::{InjectedBug, is_injected};
-use duramen_model::{NodeId, Timestamp};
+use duramen_model::{NodeId, TimeTrust, Timestamp};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -107,8 +107,13 @@ impl TimeSource {
         matches!(self, Self::Unconfirmed { is_disputed: true, .. })
     }
 
-    pub fn is_unchecked(self) -> bool {
-        matches!(self, Self::Unconfirmed { is_unchecked: true, .. })
+    pub fn trust(self) -> TimeTrust {
+        match self {
+            Self::Machine | Self::Agreed { .. } => TimeTrust::Confirmed,
+            Self::OnlyVoter => TimeTrust::OwnQuorum,
+            Self::Unconfirmed { is_unchecked: false, .. } => TimeTrust::Unconfirmed,
+            Self::Unconfirmed { is_unchecked: true, .. } => TimeTrust::Unchecked,
+        }
     }
 }
 

@@ -10,10 +10,10 @@ pub use agreement::{ClockReport, REPORT_INTERVAL, WrongClock};
 use agreement::{ClockAgreement, LocalTime, TimeSource};
 use duramen_metadata::cluster::{Catalogue, NodeState};
 use duramen_metadata::injected::{InjectedBug, is_injected};
-use duramen_model::{Clock, NodeId, Timestamp};
+use duramen_model::{Clock, NodeId, TimeTrust, Timestamp};
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
 use std::time::Duration;
 
 /// A machine's clock is used as it is while it is this close to the cluster's time. Reports are imprecise, so following
@@ -30,7 +30,8 @@ pub struct ClusterTime {
     /// The cluster's time at which the machine's monotonic clock was zero.
     origin_ms: AtomicI64,
     was_disputed: AtomicBool,
-    is_unchecked: AtomicBool,
+    /// The discriminant of the [`TimeTrust`] that was decided last.
+    trust: AtomicU8,
 }
 
 impl ClusterTime {
@@ -40,7 +41,7 @@ impl ClusterTime {
             agreement: Mutex::default(),
             origin_ms: AtomicI64::new(NO_ORIGIN),
             was_disputed: AtomicBool::new(false),
-            is_unchecked: AtomicBool::new(false),
+            trust: AtomicU8::new(TimeTrust::Confirmed as u8),
         }
     }
 
@@ -113,7 +114,7 @@ impl ClusterTime {
         };
         self.was_disputed.store(source.is_disputed(), Ordering::Release);
         self.origin_ms.store(origin_ms, Ordering::Release);
-        self.is_unchecked.store(source.is_unchecked(), Ordering::Release);
+        self.trust.store(source.trust() as u8, Ordering::Release);
         source
     }
 }
@@ -133,15 +134,11 @@ impl Clock for ClusterTime {
         if now.wall.0.abs_diff(cluster.0) <= TOLERANCE_MS { now.wall } else { cluster }
     }
 
+    fn trust(&self) -> TimeTrust {
+        TimeTrust::ALL[usize::from(self.trust.load(Ordering::Acquire))]
+    }
+
     fn is_confirmed(&self) -> bool {
-        matches!(self.update(|_, _| {}), TimeSource::Machine | TimeSource::Agreed { .. })
-    }
-
-    fn is_authoritative(&self) -> bool {
-        !matches!(self.update(|_, _| {}), TimeSource::Unconfirmed { .. })
-    }
-
-    fn is_unchecked(&self) -> bool {
-        self.is_unchecked.load(Ordering::Acquire)
+        self.update(|_, _| {}).trust() == TimeTrust::Confirmed
     }
 }

@@ -41,9 +41,9 @@ impl TestNode {
 fn a_node_with_a_wrong_clock_takes_the_time_of_the_majority() {
     for days in [-365, 2] {
         let node = TestNode::new(3, days);
-        assert!(!node.time.is_confirmed() && node.time.is_unchecked());
+        assert!(!node.time.is_confirmed() && node.time.trust() == TimeTrust::Unchecked);
         node.hear(2, 0);
-        assert!(!node.time.is_unchecked());
+        assert_eq!(node.time.trust(), TimeTrust::Unconfirmed);
         assert!(!node.time.is_confirmed() && node.time.is_disputed());
         assert_eq!(node.days_ahead(), days.max(0), "new records must not look old");
         node.hear(3, 0);
@@ -92,7 +92,7 @@ fn delayed_reports_do_not_set_the_time_back_but_a_majority_of_clocks_does() {
 #[test]
 fn a_single_node_uses_its_own_clock_until_two_others_outvote_it() {
     let node = TestNode::new(1, 2);
-    assert!(node.time.is_confirmed() && !node.time.is_unchecked());
+    assert_eq!(node.time.trust(), TimeTrust::Confirmed);
     assert_eq!(node.days_ahead(), 2);
     node.hear(2, 0);
     node.hear(3, 0);
@@ -118,14 +118,17 @@ fn the_only_voter_needs_no_peer_to_check_its_clock_but_one_to_confirm_it() {
     let nodes = [(NodeId(1), member.clone()), (NodeId(2), member)].into();
     let mut catalogue = Catalogue { protocol: PROTOCOL, nodes, ..Catalogue::default() };
     catalogue.controller.voters = vec![ReplicaId::new(NodeId(1), 1)];
-    for (me, is_current, is_unchecked) in [(1, false, true), (2, true, true), (1, true, false)] {
+    for (me, is_current, trust) in [
+        (1, false, TimeTrust::Unchecked),
+        (2, true, TimeTrust::Unchecked),
+        (1, true, TimeTrust::OwnQuorum),
+    ] {
         node.time.follow(&catalogue, Some(NodeId(me)), is_current);
-        assert_eq!(node.time.is_unchecked(), is_unchecked, "node {me}, current: {is_current}");
-        assert_eq!(node.time.is_authoritative(), !is_unchecked, "node {me}, current: {is_current}");
+        assert_eq!(node.time.trust(), trust, "node {me}, current: {is_current}");
         assert!(!node.time.is_confirmed());
     }
     node.hear(2, 30);
-    assert!(!node.time.is_authoritative(), "a peer disputes the time");
+    assert_eq!(node.time.trust(), TimeTrust::Unconfirmed, "a peer disputes the time");
 }
 
 #[test]

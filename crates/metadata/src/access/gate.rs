@@ -11,6 +11,7 @@ use duramen_model::released_texts::NOT_PERMITTED;
 use duramen_model::released_texts::status::OPEN_TO_ALL;
 use duramen_model::{AUDIT_TOPIC, Caller, Clock, DetailedReason};
 use std::collections::BTreeSet;
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -19,13 +20,31 @@ use tokio::sync::watch;
 /// The maximum number of authorization decisions that are cached for one stream of requests.
 const DECISIONS_MAX: usize = 8;
 
-/// The reason why a node rejects requests once its policy has expired.
-pub const STALE_POLICY: &str = "it has not heard for too long (access.stale_after) that its policy \
-    is the cluster's newest: it may be cut off, its disk may have stalled, or the controller has \
-    no leader";
-
 /// The expiry time of policies that do not expire.
 const NEVER: u64 = u64::MAX;
+
+/// Why a node does not know the cluster's current policy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum PolicyDoubt {
+    /// The node has had no policy since its start. It may not know either that it has peers.
+    #[error("its catalogue is not up to date yet")]
+    Loading,
+    /// The node has had a policy, which has expired.
+    #[error(
+        "it has not heard for too long (access.stale_after) that its policy is the cluster's newest: it \
+         may be cut off, its disk may have stalled, or the controller has no leader"
+    )]
+    Stale,
+}
+
+/// How sure a node is of its policies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PolicyStanding {
+    /// Access control is off.
+    Off,
+    Current,
+    Unknown(PolicyDoubt),
+}
 
 /// Whether an access policy is off, in force or unusable on this node.
 #[derive(Debug, Default)]
@@ -36,8 +55,8 @@ pub enum PolicyState {
     InForce(Evaluator),
     /// The policy is unusable for the given reason, so everything is denied.
     Broken(String),
-    /// This node does not know the current policy, for the given reason. Everything is denied until it does.
-    Unknown(String),
+    /// This node does not know the current policy. Everything is denied until it does.
+    Unknown(PolicyDoubt),
 }
 
 /// The policies in force on a node. The subjects in `admins` bypass them. Any other caller's request is allowed only if
@@ -137,6 +156,15 @@ impl Denied {
         Self::Unauthenticated { message, detailed_reason: Some(DetailedReason::Password) }
     }
 
+    /// Creates the retriable denial of a node that cannot decide yet.
+    pub fn not_known_yet(subject: impl fmt::Display, reason: impl fmt::Display) -> Self {
+        Self::NotKnownYet {
+            subject: subject.to_string(),
+            reason: reason.to_string(),
+            detailed_reason: None,
+        }
+    }
+
     /// Returns the specific cause, if clients need to tell it from others with the same status code.
     pub fn detailed_reason(&self) -> Option<DetailedReason> {
         match self {
@@ -174,7 +202,7 @@ impl Policies {
     /// Returns what applies once these policies have expired: only the administrators keep their permissions.
     fn after_expiry(&self) -> ActiveAccessPolicies {
         let policies = Self {
-            cluster: PolicyState::Unknown(STALE_POLICY.into()),
+            cluster: PolicyState::Unknown(PolicyDoubt::Stale),
             generation: self.generation,
             files: PolicyState::Off,
             admins: self.admins.clone(),
@@ -567,28 +595,30 @@ impl Gate {
     }
 
     /// Returns what this node is waiting for before it can authorize requests, or `None` if it is ready.
-    pub fn waits_for(&self) -> Option<String> {
+    pub fn waits_for(&self) -> Option<PolicyDoubt> {
         self.effective_state().unknown()
     }
 
-    /// Returns whether this node has just started and waits for its policy, as opposed to having one that is stale.
-    pub fn waits_for_first_policy(&self) -> bool {
-        self.waits_for().is_some_and(|reason| reason != STALE_POLICY)
+    pub fn standing(&self) -> PolicyStanding {
+        if self.is_open() {
+            return PolicyStanding::Off;
+        }
+        self.waits_for().map_or(PolicyStanding::Current, PolicyStanding::Unknown)
     }
 
     /// Returns the reason why this node denies every request that depends on its policies, or `None` if the policies
     /// are usable.
     pub fn rejects_all(&self) -> Option<String> {
         let state = self.effective_state();
-        state.unknown().or_else(|| state.broken())
+        state.unknown().map(|doubt| doubt.to_string()).or_else(|| state.broken())
     }
 }
 
 impl ActiveAccessPolicies {
-    fn unknown(&self) -> Option<String> {
+    fn unknown(&self) -> Option<PolicyDoubt> {
         let policies = [&self.policies.cluster, &self.policies.files];
         policies.iter().find_map(|policy| match policy {
-            PolicyState::Unknown(reason) => Some(reason.clone()),
+            PolicyState::Unknown(doubt) => Some(*doubt),
             _ => None,
         })
     }
@@ -604,18 +634,15 @@ impl ActiveAccessPolicies {
     /// Returns the error for an anonymous caller. While this node does not know whether authentication is required, the
     /// error is the retriable `NotKnownYet`, because the same request may be permitted a moment later.
     fn denied_to_anonymous(&self) -> Denied {
-        self.unknown().map_or_else(Denied::nobody, |reason| Denied::NotKnownYet {
-            subject: Caller::nobody().to_string(),
-            reason,
-            detailed_reason: None,
-        })
+        self.unknown()
+            .map_or_else(Denied::nobody, |doubt| Denied::not_known_yet(Caller::nobody(), doubt))
     }
 
     fn denied(&self, caller: &Caller, action: Action, object: &str) -> Denied {
         let policies = [&self.policies.cluster, &self.policies.files];
         let subject = caller.to_string();
-        if let Some(reason) = self.unknown() {
-            return Denied::NotKnownYet { subject, reason, detailed_reason: None };
+        if let Some(doubt) = self.unknown() {
+            return Denied::not_known_yet(subject, doubt);
         }
         let reason = self.broken();
         let object = policies.iter().fold(object, |object, policy| match policy {

@@ -25,7 +25,8 @@ pub use audit::{
 };
 pub use evaluator::{BrokenPolicy, Evaluator};
 pub use gate::{
-    AuthorizationCache, Denied, Gate, Policies, PolicyState, STALE_POLICY, truncate_object,
+    AuthorizationCache, Denied, Gate, Policies, PolicyDoubt, PolicyStanding, PolicyState,
+    truncate_object,
 };
 pub use policy::{
     ANYONE, BACKUPS, Effect, Membership, Policy, PolicyError, ROLE_PREFIX, RULES_MAX, Rule,

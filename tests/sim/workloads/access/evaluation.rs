@@ -8,7 +8,7 @@ use crate::plan::pick;
 use crate::state_machines::{ModelRun, expect};
 use duramen::testing::Chance;
 use duramen_metadata::access::{
-    Action, AuthorizationCache, Evaluator, Gate, Named, Policies, Policy, PolicyState,
+    Action, AuthorizationCache, Evaluator, Gate, Named, Policies, Policy, PolicyDoubt, PolicyState,
 };
 use duramen_metadata::cluster::{
     AccessChange, CatalogueLogReplayer, CatalogueRecord, Command, NodeReport, OnBehalf, PROTOCOL,
@@ -79,7 +79,7 @@ impl ModelRun for EvaluationRun {
 
     /// A node that does not know the policy permits nothing.
     fn finish(&mut self) {
-        let cluster = PolicyState::Unknown("it is cut off".into());
+        let cluster = PolicyState::Unknown(PolicyDoubt::Stale);
         self.cache.gate().set(Policies { cluster, ..Policies::default() });
         for _ in 0..DECISIONS_PER_POLICY {
             let (action, resource) = draw_permission(&mut self.chance);

@@ -4,6 +4,7 @@
 
 mod audit;
 mod cached_permissions;
+mod decision;
 mod listing;
 mod named_resources;
 mod passwords;
@@ -25,6 +26,7 @@ use super::denials::AuthDenialCounters;
 use super::quota::ClientQuotaIdentity;
 use super::sources::AuthFailureLimiter;
 use arc_swap::ArcSwapOption;
+use decision::{AccessStanding, Occasion, decide};
 use duramen_client::wire::peer::PeerProof;
 use duramen_metadata::access::{
     AclResourceType, Action, AuditSink, AuditWriteCounts, BACKUPS, Denied, Gate, Policies,
@@ -263,6 +265,10 @@ impl Authenticator {
         Ok(auth)
     }
 
+    fn standing(&self) -> AccessStanding {
+        AccessStanding { policy: self.gate.standing(), time: self.clock.trust() }
+    }
+
     /// Rejects a sign-in attempt if too many attempts from `source` have failed with the same user name or token.
     fn check_failure_limit(&self, source: IpAddr, name: Option<&str>) -> Result<(), Denied> {
         let now = self.clock.monotonic();
@@ -397,6 +403,11 @@ impl CallerAuthorizer {
         Self { signs_in_again: true, ..self }
     }
 
+    /// Returns whether the caller has proved that it is another node.
+    pub fn is_node(&self) -> bool {
+        self.is_node
+    }
+
     /// Returns whether another node makes the request on this client's behalf.
     pub fn is_relayed(&self) -> bool {
         self.is_relayed
@@ -497,31 +508,27 @@ impl CallerAuthorizer {
 
     fn check_authenticated(&self) -> Result<(), Denied> {
         let Some(authenticator) = &self.authenticator else { return Ok(()) };
-        let known =
-            self.recheck_credentials().and_then(|()| authenticator.gate.check_known(&self.caller));
+        let known = self
+            .recheck_credentials(Occasion::Request)
+            .and_then(|()| authenticator.gate.check_known(&self.caller));
         known.map_err(|denied| self.record_denial(denied, "authenticate"))
     }
 
     /// Checks that the request's token or password, if it has one, is still valid.
     fn check_credentials_valid(&self) -> Result<(), Denied> {
-        self.recheck_credentials().map_err(|denied| match denied {
-            Denied::Unauthenticated { message, .. } if self.signs_in_again => Denied::NotKnownYet {
-                subject: self.caller.to_string(),
-                reason: format!("the client must sign in again ({message})"),
-                detailed_reason: None,
-            },
-            denied => denied,
-        })
+        let occasion =
+            if self.signs_in_again { Occasion::RequestOfRenewingClient } else { Occasion::Request };
+        self.recheck_credentials(occasion)
     }
 
-    fn recheck_credentials(&self) -> Result<(), Denied> {
-        if self.user_generation.is_some() {
-            return if self.is_access_control_on() { self.check_user() } else { Ok(()) };
-        }
-        match (&self.authenticator, &self.token) {
-            (Some(authenticator), Some(token)) => authenticator.recheck_token(self.name(), token),
-            _ => Ok(()),
-        }
+    fn recheck_credentials(&self, occasion: Occasion) -> Result<(), Denied> {
+        let Some(authenticator) = &self.authenticator else { return Ok(()) };
+        let credential = match (self.user_generation, &self.token) {
+            (Some(generation), _) => authenticator.examine_password(self.name(), generation),
+            (None, Some(token)) => authenticator.examine_token(token),
+            (None, None) => return Ok(()),
+        };
+        decide(authenticator.standing(), occasion, credential)
     }
 
     /// Checks that the caller has a permission.

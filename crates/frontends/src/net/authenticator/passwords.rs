@@ -11,6 +11,7 @@
 //! not lock out those with the current one.
 
 use super::Authenticator;
+use super::decision::Credential;
 use arc_swap::ArcSwapOption;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -18,6 +19,7 @@ use duramen_metadata::access::Denied;
 use duramen_metadata::access::scram::{PASSWORD_BYTES_MAX, ScramError};
 use duramen_metadata::cluster::{USERS_MAX, Users};
 use duramen_model::LogThrottle;
+use duramen_model::released_texts::THE_PASSWORD;
 use parking_lot::Mutex;
 use ring::hmac;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -180,9 +182,8 @@ impl PasswordVerifier {
     }
 }
 
-pub(super) fn users_not_known() -> Denied {
-    let reason = "it does not know the cluster's current users".into();
-    Denied::NotKnownYet { subject: "a user".into(), reason, detailed_reason: None }
+fn users_not_known() -> Denied {
+    Denied::not_known_yet("a user", "it does not know the cluster's current users")
 }
 
 impl VerifiedPasswordCache {
@@ -239,6 +240,20 @@ impl Authenticator {
             Err(users_not_known())
         } else {
             self.passwords.current_users()
+        }
+    }
+
+    /// Returns what has become of a password that was accepted when its user had this generation.
+    pub(super) fn examine_password(&self, user: &str, generation: u64) -> Credential {
+        match &*self.passwords.users.load() {
+            Some(users) if !self.gate.has_expired() => {
+                if users.is_unchanged(user, generation) {
+                    return Credential::Password;
+                }
+                let message = format!("{THE_PASSWORD} has changed, or the user was deleted");
+                Credential::Invalid(Denied::password_rejected(message))
+            }
+            _ => Credential::Unverifiable(users_not_known()),
         }
     }
 

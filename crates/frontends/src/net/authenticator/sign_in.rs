@@ -1,6 +1,7 @@
 //! Authenticates a connection as a user, with SCRAM or a plain password, and tracks how long that stays valid.
 
-use super::passwords::{FailedSignIn, VerifiedUser, random, users_not_known};
+use super::decision::Credential;
+use super::passwords::{FailedSignIn, VerifiedUser, random};
 use super::{Authenticator, CallerAuthorizer, Credentials};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -9,7 +10,6 @@ use duramen_metadata::access::scram::{
     ClientFirstMessage, SALT_BYTES, SaltedKeys, Scram, ScramError, ScramServerExchange, SecretBytes,
 };
 use duramen_metadata::cluster::{SEED_BYTES, UserChange};
-use duramen_model::released_texts::THE_PASSWORD;
 
 /// The number of random bytes in the server's nonce.
 const NONCE_BYTES: usize = 24;
@@ -127,25 +127,6 @@ impl CallerAuthorizer {
         while !condition() && changes.changed().await.is_ok() {}
     }
 
-    /// If the caller authenticated with a password, checks that the user still exists and still has that password.
-    pub(super) fn check_user(&self) -> Result<(), Denied> {
-        let Some((authenticator, generation)) =
-            self.authenticator.as_ref().zip(self.user_generation)
-        else {
-            return Ok(());
-        };
-        if authenticator.gate.has_expired() {
-            return Err(users_not_known());
-        }
-        match &*authenticator.passwords.users.load() {
-            Some(users) if users.is_unchanged(self.name(), generation) => Ok(()),
-            Some(_) => Err(Denied::password_rejected(format!(
-                "{THE_PASSWORD} has changed, or the user was deleted"
-            ))),
-            None => Err(users_not_known()),
-        }
-    }
-
     /// Resolves, with the reason, when the caller's user is deleted or gets another password.
     pub async fn until_signed_out(&self) -> Denied {
         let Ok(authenticator) = self.require_authenticator() else {
@@ -153,7 +134,8 @@ impl CallerAuthorizer {
         };
         let mut changes = authenticator.gate.watch();
         loop {
-            if let Err(denied @ Denied::Unauthenticated { .. }) = self.check_user() {
+            let examine = |generation| authenticator.examine_password(self.name(), generation);
+            if let Some(Credential::Invalid(denied)) = self.user_generation.map(examine) {
                 return denied;
             }
             // Waiting for a change cannot fail, because the channel's sender lives in the access gate, which this

@@ -2,27 +2,19 @@
 
 use super::*;
 use duramen_metadata::access::{
-    PolicyState, RequiredTokenClaims, STALE_POLICY, SigningKeys, TokenKeys, TokenSigningAlgorithm,
+    PolicyDoubt, PolicyState, RequiredTokenClaims, SigningKeys, TokenKeys, TokenSigningAlgorithm,
     new_token,
 };
-use duramen_model::{ManualClock, Timestamp};
+use duramen_model::{ManualClock, TimeTrust, Timestamp};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const ISSUED_AT: Timestamp = Timestamp(1_700_000_000_000);
 const ADMIN: &str = "root";
 
-/// How many peers have told a node their time.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Heard {
-    Nobody,
-    Minority,
-    Majority,
-}
-
 #[derive(Debug)]
 struct TestClock {
     time: ManualClock,
-    heard: Mutex<Heard>,
+    trust: Mutex<TimeTrust>,
 }
 
 impl Clock for TestClock {
@@ -34,12 +26,8 @@ impl Clock for TestClock {
         self.time.wall()
     }
 
-    fn is_confirmed(&self) -> bool {
-        *self.heard.lock() == Heard::Majority
-    }
-
-    fn is_unchecked(&self) -> bool {
-        *self.heard.lock() == Heard::Nobody
+    fn trust(&self) -> TimeTrust {
+        *self.trust.lock()
     }
 }
 
@@ -54,7 +42,7 @@ impl TestNode {
         let key = SigningKeys::generate(TokenSigningAlgorithm::Hs256, "test").unwrap();
         let keys = TokenKeys::read(&key.for_nodes(), RequiredTokenClaims::default()).unwrap();
         let time = ManualClock::at(ISSUED_AT);
-        let clock = Arc::new(TestClock { time, heard: Mutex::new(Heard::Nobody) });
+        let clock = Arc::new(TestClock { time, trust: Mutex::new(TimeTrust::Unchecked) });
         let authenticator = Authenticator::new(
             Gate::default(),
             Arc::new(TrustedTokenKeys { file: ArcSwapOption::from_pointee(keys), provider: None }),
@@ -67,8 +55,8 @@ impl TestNode {
         Self { key, clock, authenticator }
     }
 
-    fn set(&self, heard: Heard, cluster: PolicyState) {
-        *self.clock.heard.lock() = heard;
+    fn set(&self, trust: TimeTrust, cluster: PolicyState) {
+        *self.clock.trust.lock() = trust;
         let admins = [ADMIN.into()].into();
         self.authenticator.gate.set(Policies { cluster, admins, ..Policies::default() });
     }
@@ -94,15 +82,15 @@ fn an_expiry_is_final_only_at_a_node_that_knows_the_clusters_time() {
     let node = TestNode::new();
     let stream = node.sign_in(ADMIN, false).unwrap();
     node.clock.time.advance(2 * HOUR);
-    for (heard, policy, is_final) in [
-        (Heard::Nobody, known_policy(), false),
-        (Heard::Minority, known_policy(), false),
-        (Heard::Majority, PolicyState::Unknown("it has just started".into()), false),
-        (Heard::Majority, PolicyState::Unknown(STALE_POLICY.into()), true),
-        (Heard::Majority, known_policy(), true),
+    for (trust, policy, is_final) in [
+        (TimeTrust::Unchecked, known_policy(), false),
+        (TimeTrust::Unconfirmed, known_policy(), false),
+        (TimeTrust::Confirmed, PolicyState::Unknown(PolicyDoubt::Loading), false),
+        (TimeTrust::Confirmed, PolicyState::Unknown(PolicyDoubt::Stale), true),
+        (TimeTrust::Confirmed, known_policy(), true),
     ] {
-        let case = format!("{heard:?}, {policy:?}");
-        node.set(heard, policy);
+        let case = format!("{trust:?}, {policy:?}");
+        node.set(trust, policy);
         for result in [node.sign_in(ADMIN, false).map(drop), stream.check(Action::Consume, "log")] {
             match result {
                 Err(Denied::Unauthenticated { .. }) if is_final => {}
@@ -116,12 +104,14 @@ fn an_expiry_is_final_only_at_a_node_that_knows_the_clusters_time() {
 #[test]
 fn a_node_that_has_heard_no_peer_accepts_tokens_only_of_administrators_and_for_metrics() {
     let node = TestNode::new();
-    node.set(Heard::Nobody, known_policy());
+    node.set(TimeTrust::Unchecked, known_policy());
     assert!(matches!(node.sign_in("alice", false), Err(Denied::NotKnownYet { .. })));
     assert_eq!(node.sign_in("alice", true).unwrap().name(), "alice");
     assert_eq!(node.sign_in(ADMIN, false).unwrap().check(Action::Consume, "log"), Ok(()));
-    for (heard, policy) in [(Heard::Minority, known_policy()), (Heard::Nobody, PolicyState::Off)] {
-        node.set(heard, policy);
+    for (trust, policy) in
+        [(TimeTrust::Unconfirmed, known_policy()), (TimeTrust::Unchecked, PolicyState::Off)]
+    {
+        node.set(trust, policy);
         assert_eq!(node.sign_in("alice", false).unwrap().name(), "alice");
     }
 }
@@ -129,27 +119,27 @@ fn a_node_that_has_heard_no_peer_accepts_tokens_only_of_administrators_and_for_m
 #[test]
 fn a_session_that_began_before_the_policy_was_known_waits_until_the_node_has_heard_a_peer() {
     let node = TestNode::new();
-    node.set(Heard::Nobody, PolicyState::Unknown("it has just started".into()));
+    node.set(TimeTrust::Unchecked, PolicyState::Unknown(PolicyDoubt::Loading));
     let sign_in = |subject, is_for_metrics| node.sign_in(subject, is_for_metrics).unwrap();
     let check = |session: &CallerAuthorizer| session.check_authenticated();
     let session = sign_in("alice", false);
     let needed_in_outage = [sign_in("alice", true), sign_in(ADMIN, false)];
     assert!(matches!(check(&session), Err(Denied::NotKnownYet { .. })));
-    node.set(Heard::Nobody, known_policy());
+    node.set(TimeTrust::Unchecked, known_policy());
     assert!(matches!(check(&session), Err(Denied::NotKnownYet { .. })));
     assert_eq!(needed_in_outage.each_ref().map(check), [Ok(()), Ok(())]);
-    node.set(Heard::Minority, known_policy());
+    node.set(TimeTrust::Unconfirmed, known_policy());
     assert_eq!(check(&session), Ok(()));
 }
 
 #[test]
 fn a_session_is_short_until_the_node_has_its_policy_and_has_heard_a_peer() {
     let node = TestNode::new();
-    node.set(Heard::Majority, PolicyState::Unknown("it has just started".into()));
+    node.set(TimeTrust::Confirmed, PolicyState::Unknown(PolicyDoubt::Loading));
     let session = node.sign_in("alice", false).unwrap();
     assert_eq!(session.token_lifetime(), Some(Duration::from_secs(2)));
-    node.set(Heard::Nobody, known_policy());
+    node.set(TimeTrust::Unchecked, known_policy());
     assert_eq!(session.token_lifetime(), Some(Duration::from_secs(2)));
-    node.set(Heard::Minority, known_policy());
+    node.set(TimeTrust::Unconfirmed, known_policy());
     assert!(session.token_lifetime().unwrap() >= HOUR);
 }

@@ -1,5 +1,6 @@
 //! Verifies the tokens of requests, and remembers the valid ones.
 
+use super::decision::{Credential, Occasion, UNVERIFIED_SUBJECT, decide};
 use super::{Authenticator, CallerAuthorizer, ProviderKeys};
 use arc_swap::ArcSwapOption;
 use duramen_metadata::access::{Denied, KeyFingerprint, TokenError, TokenKeys, VerifiedToken};
@@ -13,17 +14,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How an error names the caller while its token is not accepted yet.
-const UNVERIFIED_SUBJECT: &str = "the token's user";
 /// How many verified tokens are cached, so that their signatures are not checked for each call.
 const TOKENS_MAX: usize = 4096;
 /// The maximum total size of the cached tokens.
 const CACHE_BYTES_MAX: usize = 16 << 20;
 /// The minimum time between two warnings about tokens that were rejected for the same cause.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-/// The maximum lifetime that a node reports for a token while its clock is unchecked. If that clock is behind, a Kafka
-/// client would otherwise re-authenticate only after its token has expired.
-const UNCHECKED_LIFETIME_MAX: Duration = Duration::from_secs(2);
 
 /// The keys that verify tokens. Each of the two sources has its own issuer, and works without the other.
 #[derive(Debug, Default)]
@@ -67,8 +63,8 @@ pub(super) struct AcceptedToken {
     pub until: Timestamp,
     /// The key that verified the token.
     pub key: KeyFingerprint,
-    /// See [`Credentials::is_for_metrics`](super::Credentials::is_for_metrics).
-    pub is_for_metrics: bool,
+    /// See [`Credential::Token`].
+    pub is_needed_in_outage: bool,
     /// Whether the caller has the name that 0.5.0 gives it, which ends with the upgrade.
     pub has_released_name: bool,
 }
@@ -130,54 +126,41 @@ impl Authenticator {
         is_for_metrics: bool,
     ) -> Result<(Arc<str>, AcceptedToken), Denied> {
         let verified = self.verify_token(header, source)?;
-        let released_name = self.released_name(&verified)?;
-        let VerifiedToken { subject, until, key, .. } = verified;
-        let has_released_name = released_name.is_some();
-        let token = AcceptedToken { until, key, is_for_metrics, has_released_name };
-        let subject = released_name.unwrap_or(subject);
-        // While the node waits for its policy, a session may begin. Each of its requests is checked again.
-        if self.gate.waits_for().is_none() {
-            self.check_clock(&subject, &token)?;
+        let VerifiedToken { subject, released_subject, until, key, .. } = verified;
+        // A provider's account keeps its name without a prefix until the upgrade from 0.5.0 is finished.
+        let released_name = released_subject.filter(|_| !self.gate.is_admin(&subject));
+        let name_depends_on_upgrade = released_name.is_some();
+        let standing = self.standing();
+        let released = released_name.zip(self.gate.released_rules());
+        let subject = released.as_ref().map_or(subject, |(name, _)| Arc::clone(name));
+        let is_needed_in_outage = is_for_metrics || self.gate.is_admin(&subject);
+        decide(
+            standing,
+            Occasion::SignIn,
+            Credential::Token { is_needed_in_outage, name_depends_on_upgrade },
+        )?;
+        if let Some((name, rules)) = &released {
+            rules.record_provider_account(name);
         }
-        Ok((subject, token))
+        let has_released_name = released.is_some();
+        Ok((subject, AcceptedToken { until, key, is_needed_in_outage, has_released_name }))
     }
 
-    /// Returns the name without a prefix that a provider's account keeps until the upgrade from 0.5.0 is finished.
-    fn released_name(&self, token: &VerifiedToken) -> Result<Option<Arc<str>>, Denied> {
-        let name = token.released_subject.as_ref().filter(|_| !self.gate.is_admin(&token.subject));
-        let Some(name) = name else { return Ok(None) };
-        if self.gate.waits_for_first_policy() {
-            return Err(not_known_yet("its catalogue is not up to date yet".into()));
-        }
-        let Some(rules) = self.gate.released_rules() else { return Ok(None) };
-        rules.record_provider_account(name);
-        Ok(Some(Arc::clone(name)))
-    }
-
-    /// Checks that a token that was accepted earlier still holds.
-    pub(super) fn recheck_token(&self, subject: &str, token: &AcceptedToken) -> Result<(), Denied> {
-        let denied = if self.clock.wall() >= token.until {
-            self.token_denial(TokenError::Expired)
+    /// Returns what has become of a token that was accepted earlier.
+    pub(super) fn examine_token(&self, token: &AcceptedToken) -> Credential {
+        if self.clock.wall() >= token.until {
+            Credential::OutOfTime(TokenError::Expired)
         } else if !self.token_keys.hold(&token.key) {
             let reason = format!("{THE_TOKEN}'s key is not trusted any more: get a new token");
-            Denied::token_rejected(reason)
+            Credential::Invalid(Denied::token_rejected(reason))
         } else if token.has_released_name && self.gate.released_rules().is_none() {
-            not_known_yet("the upgrade has changed the names of the provider's accounts".into())
+            Credential::Renamed
         } else {
-            return self.check_clock(subject, token);
-        };
-        if self.gate.is_open() { Ok(()) } else { Err(denied) }
-    }
-
-    /// A clock that is behind would admit expired tokens, so a node that has heard no peer since its start accepts only
-    /// those that are needed during an outage: an administrator's, and one for `/metrics`.
-    fn check_clock(&self, subject: &str, token: &AcceptedToken) -> Result<(), Denied> {
-        let is_needed_in_outage = || token.is_for_metrics || self.gate.is_admin(subject);
-        if self.clock.is_unchecked() && !self.gate.is_open() && !is_needed_in_outage() {
-            let unheard = || "it has not heard the time from another node".into();
-            return Err(not_known_yet(self.gate.waits_for().unwrap_or_else(unheard)));
+            Credential::Token {
+                is_needed_in_outage: token.is_needed_in_outage,
+                name_depends_on_upgrade: token.has_released_name,
+            }
         }
-        Ok(())
     }
 
     fn verify_token(&self, header: &[u8], source: IpAddr) -> Result<VerifiedToken, Denied> {
@@ -205,7 +188,13 @@ impl Authenticator {
                 Ok(verified)
             }
             Some(Err(error)) => {
-                let denied = self.token_denial(error);
+                let credential = match error {
+                    TokenError::Expired | TokenError::TooEarly => Credential::OutOfTime(error),
+                    _ => Credential::Invalid(Denied::token_rejected(error.to_string())),
+                };
+                let denied = decide(self.standing(), Occasion::SignIn, credential)
+                    .err()
+                    .unwrap_or_else(Denied::nobody);
                 if matches!(denied, Denied::Unauthenticated { .. }) {
                     self.failures().record_failure(source, Some(token), self.clock.monotonic());
                     self.warn_of_rejected_token(error, source);
@@ -218,19 +207,6 @@ impl Authenticator {
                 detailed_reason: Some(DetailedReason::ProviderKey),
             }),
         }
-    }
-
-    /// Returns the denial for a token that this node finds invalid. Clients treat [`Denied::Unauthenticated`] as final,
-    /// so a rejection that may only be due to this node's clock is retriable instead.
-    fn token_denial(&self, error: TokenError) -> Denied {
-        let is_due_to_time = matches!(error, TokenError::Expired | TokenError::TooEarly);
-        // A node that has had no policy since its start may not know either that it has peers.
-        let is_in_doubt = || !self.clock.is_authoritative() || self.gate.waits_for_first_policy();
-        if is_due_to_time && is_in_doubt() {
-            let reason = "the token is not valid by its clock, which the cluster has not confirmed";
-            return not_known_yet(reason.into());
-        }
-        Denied::token_rejected(error.to_string())
     }
 
     fn warn_of_rejected_token(&self, error: TokenError, source: IpAddr) {
@@ -248,11 +224,8 @@ impl CallerAuthorizer {
     /// Returns how long the token can be relied on, or `None` without a token.
     pub fn token_lifetime(&self) -> Option<Duration> {
         let (authenticator, token) = self.authenticator.as_ref().zip(self.token.as_ref())?;
-        let Authenticator { clock, gate, .. } = &**authenticator;
-        // A node that has had no policy since its start may not know yet that it has peers.
-        let is_unchecked = clock.is_unchecked() || gate.waits_for_first_policy();
-        let limit = if is_unchecked { UNCHECKED_LIFETIME_MAX } else { Duration::MAX };
-        let left_ms = token.until.0.saturating_sub(clock.wall().0).max(0);
+        let limit = authenticator.standing().token_lifetime_max();
+        let left_ms = token.until.0.saturating_sub(authenticator.clock.wall().0).max(0);
         Some(Duration::from_millis(left_ms as u64).min(limit))
     }
 
@@ -267,10 +240,6 @@ impl CallerAuthorizer {
             authenticator.wait_for_key_of(token).await;
         }
     }
-}
-
-fn not_known_yet(reason: String) -> Denied {
-    Denied::NotKnownYet { subject: UNVERIFIED_SUBJECT.into(), reason, detailed_reason: None }
 }
 
 /// Returns the token in the value of an `authorization` header.

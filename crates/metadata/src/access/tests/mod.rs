@@ -60,13 +60,15 @@ fn the_books_model_and_policy_work_unchanged() {
 
 #[test]
 fn while_the_policy_is_unknown_even_an_anonymous_caller_gets_a_retriable_error() {
-    let reason = || PolicyState::Unknown("it waits".into());
-    let gate = Gate::new(Policies { cluster: reason(), ..Policies::default() });
+    let gate = Gate::new(Policies {
+        cluster: PolicyState::Unknown(PolicyDoubt::Loading),
+        ..Policies::default()
+    });
     let again = |denied: Result<(), Denied>| matches!(denied, Err(Denied::NotKnownYet { .. }));
     assert!(again(gate.check(&Caller::nobody(), Action::Produce, "log")));
     assert!(again(gate.check_known(&Caller::nobody())));
     assert!(again(gate.check(&caller("ada"), Action::Produce, "log")));
-    assert_eq!(gate.waits_for().as_deref(), Some("it waits"));
+    assert_eq!(gate.waits_for(), Some(PolicyDoubt::Loading));
     gate.set(Policies::default());
     assert_eq!((gate.waits_for(), gate.check_known(&Caller::nobody())), (None, Ok(())));
 }
@@ -324,7 +326,7 @@ fn a_change_of_the_policies_invalidates_cached_decisions() {
     assert!(gate.generation() > before);
     assert!(cache.check(&alice, Action::Produce, "log").is_err());
     gate.set(Policies {
-        cluster: PolicyState::Unknown("no catalogue yet".into()),
+        cluster: PolicyState::Unknown(PolicyDoubt::Loading),
         ..Policies::default()
     });
     let denied = cache.check(&alice, Action::Produce, "log").unwrap_err();

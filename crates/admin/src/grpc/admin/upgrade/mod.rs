@@ -118,7 +118,7 @@ impl AdminService {
     pub(super) async fn local_uses(&self) -> Result<pb::AccessUses, Refusal> {
         let gate = &self.view.gate;
         if let Some(reason) = gate.waits_for() {
-            return Err(Refusal::unavailable(reason));
+            return Err(Refusal::unavailable(reason.to_string()));
         }
         let Some(rules) = gate.released_rules() else { return Ok(pb::AccessUses::default()) };
         let mut uses = rules.uses();
