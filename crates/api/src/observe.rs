@@ -254,6 +254,8 @@ pub struct Explanation {
     pub subject: String,
     /// The machine-readable reason.
     pub reason: Reason,
+    /// The kind of alert that it raises, unless that follows from `reason`.
+    pub alert: Option<&'static duramen_observe::alerts::kinds::Kind>,
     /// One sentence that says what the subject is waiting for.
     pub sentence: String,
     /// The time for which the subject has been in this state.

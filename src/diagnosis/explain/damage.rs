@@ -2,6 +2,7 @@
 
 use super::wording::blank_explanation;
 use super::{DamagedReplicaInfo, Explanation, NodeDiagnosticSnapshot, Reason};
+use duramen_observe::alerts::kinds;
 
 /// Returns the known damage of the named partition, if any.
 pub(super) fn find_damage<'f>(
@@ -22,7 +23,8 @@ pub(super) fn explain_damage(damage: &DamagedReplicaInfo, path: &str) -> Explana
     };
     let sentence = damage.description.clone();
     let advice = damage.advice.clone();
-    Explanation { sentence, next: next.into(), advice, ..blank_explanation(path, reason) }
+    let alert = (!damage.is_out_of_service).then_some(&kinds::DAMAGE);
+    Explanation { sentence, next: next.into(), advice, alert, ..blank_explanation(path, reason) }
 }
 
 /// Returns the explanations for a partition that is out of service (`down`), has damaged files (`damage`), or both.

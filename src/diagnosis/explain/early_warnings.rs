@@ -46,9 +46,9 @@ pub struct EarlyWarningInputs {
     pub backup_age_max: Duration,
 }
 
-/// Returns each early warning with its kind of alert. A warning does not mark the node as unhealthy as long as the node
+/// Returns the early warnings. A warning does not mark the node as unhealthy as long as the node
 /// can still serve clients.
-pub(super) fn early_warnings(facts: &NodeDiagnosticSnapshot) -> Vec<(&'static Kind, Explanation)> {
+pub(super) fn early_warnings(facts: &NodeDiagnosticSnapshot) -> Vec<Explanation> {
     [
         disk(facts),
         clock(facts),
@@ -68,7 +68,7 @@ fn between(earlier: Timestamp, later: Timestamp) -> Duration {
 }
 
 /// Reports this node's clock if it is wrong, or may be. A peer whose clock the majority has outvoted reports it itself.
-fn clock(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> {
+fn clock(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
     let mut clocks = facts.cluster.wrong_clocks.iter();
     let (clock, sentence) = clocks.find(|(clock, _)| clock.peer.is_none() || !clock.is_outvoted)?;
     let next = if clock.is_outvoted {
@@ -76,20 +76,21 @@ fn clock(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)>
     } else {
         "no data expires, and consumer groups, transactions and queues may have to wait"
     };
-    let wrong = Explanation {
+    Some(Explanation {
+        alert: Some(&WRONG_CLOCK),
         sentence: sentence.clone(),
         next: next.into(),
         advice: "synchronize the clock with NTP; `timedatectl` shows whether that works".into(),
         ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
-    };
-    Some((&WRONG_CLOCK, wrong))
+    })
 }
 
-fn disk(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> {
+fn disk(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
     let inputs = &facts.early_warning_inputs;
     let path = facts.tree.path.as_str();
     if inputs.lacks_inodes {
-        let full = Explanation {
+        return Some(Explanation {
+            alert: Some(&DISK_FULL),
             sentence: "the disk is full: its file system is out of inodes".into(),
             since: inputs.full_for,
             next: "appends are refused until files can be created again".into(),
@@ -97,13 +98,13 @@ fn disk(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> 
                      `du --inodes` count the inodes"
                 .into(),
             ..blank_explanation(path, Reason::DiskFull)
-        };
-        return Some((&DISK_FULL, full));
+        });
     }
     let free = format_size(inputs.free_bytes);
     let advice = FULL_DISK_ADVICE.into();
     if let Some(since) = inputs.full_for {
         let full = Explanation {
+            alert: Some(&DISK_FULL),
             sentence: format!(
                 "the disk is full: {free} are free, including log.reserve_free_bytes"
             ),
@@ -113,10 +114,11 @@ fn disk(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> 
             ..blank_explanation(path, Reason::DiskFull)
         };
         let is_reported = facts.partitions.iter().any(|known| known.is_full);
-        return (since >= FULL_REPORT_DELAY && !is_reported).then_some((&DISK_FULL, full));
+        return (since >= FULL_REPORT_DELAY && !is_reported).then_some(full);
     }
     let left = inputs.full_in.filter(|left| *left < DAY)?;
-    let filling = Explanation {
+    Some(Explanation {
+        alert: Some(&DISK_FILLING),
         sentence: format!(
             "the disk will be full in {} at the present rate: {free} are free",
             format_duration(left)
@@ -124,8 +126,7 @@ fn disk(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> 
         next: "appends are refused from then on".into(),
         advice,
         ..blank_explanation(path, Reason::Serving)
-    };
-    Some((&DISK_FILLING, filling))
+    })
 }
 
 /// Returns the kind of alert for a certificate that expires soon, and a phrase that says when it expires.
@@ -142,52 +143,52 @@ fn expiry(validity: &Range<Timestamp>, now: Timestamp) -> Option<(&'static Kind,
     (left < CERTIFICATE_WARNING_PERIOD).then(|| (kind, format!("{when}, at {}", end.rfc3339())))
 }
 
-fn certificate(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> {
+fn certificate(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
     let (kind, when) = expiry(facts.early_warning_inputs.certificate.as_ref()?, facts.wall)?;
-    let explanation = Explanation {
+    Some(Explanation {
+        alert: Some(kind),
         sentence: format!("the certificate of this node {when}"),
         next: "from then on, clients and other nodes do not connect".into(),
         advice: "replace it: duramen tls node NAME".into(),
         ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
-    };
-    Some((kind, explanation))
+    })
 }
 
-fn ca(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> {
+fn ca(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
     let (subject, validity) = facts.early_warning_inputs.ca.as_ref()?;
     let (kind, when) = expiry(validity, facts.wall)?;
-    let explanation = Explanation {
+    Some(Explanation {
+        alert: Some(kind),
         sentence: format!("the CA of this node's certificate ({}) {when}", subject.escape_debug()),
         next: "from then on, most clients reject the certificates that it has issued".into(),
         advice: "rotate the CA, beginning with `duramen tls init --dir NEW`".into(),
         ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
-    };
-    Some((kind, explanation))
+    })
 }
 
-fn tls_files(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> {
+fn tls_files(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
     let problem = facts.early_warning_inputs.tls_problem.as_ref()?;
-    let explanation = Explanation {
+    Some(Explanation {
+        alert: Some(&CERTIFICATE_REJECTED),
         sentence: format!("this node has not applied its changed TLS files: {problem}"),
         next: "the previous ones stay in force, but a restart uses the files as they are".into(),
         advice: "correct the files; `duramen serve --dry-run` checks them".into(),
         ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
-    };
-    Some((&CERTIFICATE_REJECTED, explanation))
+    })
 }
 
-fn provider_keys(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> {
+fn provider_keys(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
     let problem = facts.early_warning_inputs.provider_keys_problem.as_ref()?;
-    let explanation = Explanation {
+    Some(Explanation {
+        alert: Some(&PROVIDER_KEYS_STALE),
         sentence: format!("this node has no current keys of the identity provider: {problem}"),
         next: "tokens with the provider's newest key do not work".into(),
         advice: "check the provider, access.oidc_issuer and access.oidc_ca_file".into(),
         ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
-    };
-    Some((&PROVIDER_KEYS_STALE, explanation))
+    })
 }
 
-fn backup(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)> {
+fn backup(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
     let inputs = &facts.early_warning_inputs;
     let age = inputs.backup_age.or(inputs.first_backup_awaited_for)?;
     let time = format_duration(age);
@@ -196,6 +197,7 @@ fn backup(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)
         None => format!("this node has run for {time}, and has never taken part in a backup"),
     };
     let explanation = Explanation {
+        alert: Some(&BACKUPS_STOPPED),
         sentence,
         since: Some(age),
         next: "newer records are not backed up".into(),
@@ -204,5 +206,5 @@ fn backup(facts: &NodeDiagnosticSnapshot) -> Option<(&'static Kind, Explanation)
             .into(),
         ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
     };
-    (age > inputs.backup_age_max).then_some((&BACKUPS_STOPPED, explanation))
+    (age > inputs.backup_age_max).then_some(explanation)
 }

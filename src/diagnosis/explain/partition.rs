@@ -12,6 +12,7 @@ use duramen_api::partition::{PartitionState, ReplicaRole};
 use duramen_api::readers::ReaderWait;
 use duramen_model::format_duration;
 use duramen_observe::Wait;
+use duramen_observe::alerts::kinds;
 use duramen_supervision::{Load, TreeStatus};
 use std::time::Duration;
 
@@ -248,7 +249,7 @@ fn plugins(partition_facts: &PartitionFacts) -> Option<Explanation> {
     })
 }
 
-pub(super) fn service(
+fn service(
     partition_facts: &PartitionFacts,
     facts: &NodeDiagnosticSnapshot,
 ) -> Option<Explanation> {
@@ -262,6 +263,7 @@ pub(super) fn service(
         since: Some(facts.now.saturating_sub(series.since)),
         next: "it reads its log again, and tries again at the next request".into(),
         advice: "remove the cause; until then, its clients are asked to try again".into(),
+        alert: Some(&kinds::OUT_OF_SERVICE),
         ..blank_explanation(partition_facts.path(), Reason::ServiceFailing)
     })
 }

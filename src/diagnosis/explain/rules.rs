@@ -136,7 +136,7 @@ fn node(facts: &NodeDiagnosticSnapshot) -> Explanation {
     }
     let path = facts.tree.path.to_string();
     let mut found = diagnose_components(facts);
-    found.extend(early_warnings::early_warnings(facts).into_iter().map(|(_, finding)| finding));
+    found.extend(early_warnings::early_warnings(facts));
     if found.iter().all(|other| other.reason != Reason::SlowFlush) {
         found.extend(super::stall::stalled_disk(facts));
     }

@@ -6,6 +6,7 @@
 use super::partition;
 use super::wording::blank_explanation;
 use super::{Explanation, NodeDiagnosticSnapshot, Reason};
+use duramen_observe::alerts::kinds;
 use std::time::Duration;
 
 /// The minimum wait at which a request counts as stalled. Clients with default timeouts give up soon after.
@@ -28,6 +29,7 @@ pub(super) fn stalled_disk(facts: &NodeDiagnosticSnapshot) -> Option<Explanation
              disk"
             .into(),
         advice: "check the disk: iostat -x 1".into(),
-        ..blank_explanation(facts.tree.path.as_str(), Reason::SlowFlush)
+        alert: Some(&kinds::STALLED),
+..blank_explanation(facts.tree.path.as_str(), Reason::SlowFlush)
     })
 }

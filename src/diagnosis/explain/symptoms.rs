@@ -2,10 +2,7 @@
 
 use super::rules::diagnose_components;
 use super::stall::{STALL_MIN, stalled_disk};
-use super::{
-    Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason, early_warnings, partition,
-    tiering, transactions,
-};
+use super::{Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason, early_warnings};
 use duramen_observe::alerts::kinds::{self, Kind};
 use duramen_observe::alerts::{Part, Symptom};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,9 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 pub fn symptoms(facts: &NodeDiagnosticSnapshot) -> Vec<Symptom> {
     let partitions: BTreeMap<&str, &PartitionFacts> =
         facts.partitions.iter().map(|known| (known.path(), known)).collect();
-    let mut found = early_warnings::early_warnings(facts);
-    found.extend(stalled_disk(facts).map(|explanation| (&kinds::STALLED, explanation)));
-    let all = diagnose_components(facts);
+    let mut all = early_warnings::early_warnings(facts);
+    all.extend(stalled_disk(facts));
+    all.extend(diagnose_components(facts));
     let is_leaderless = |one: &&Explanation| {
         matches!(one.reason, Reason::NoMajority | Reason::NoLeader | Reason::Electing)
     };
@@ -24,32 +21,21 @@ pub fn symptoms(facts: &NodeDiagnosticSnapshot) -> Vec<Symptom> {
         all.iter().filter(is_leaderless).map(|one| one.subject.clone()).collect();
     let lacks_controller =
         facts.partitions.iter().any(|one| one.is_controller() && leaderless.contains(one.path()));
-    for explanation in all {
-        let known = partitions.get(explanation.subject.as_str()).copied();
-        // Suppress alerts for problems that only result from a leaderless Raft group or a stalled disk. The cause
-        // raises its own alert, which links to the right runbook.
-        let is_consequence = match explanation.reason {
-            Reason::PolicyUnknown => {
-                facts.cluster.waits_for_policy
-                    && (lacks_controller || facts.cluster.is_disk_stalled)
-            }
-            Reason::ServiceFailing => {
-                leaderless.contains(&explanation.subject)
-                    && known
-                        .and_then(|known| partition::service(known, facts))
-                        .is_some_and(|it| it == explanation)
-            }
-            _ => false,
-        };
-        if is_consequence {
-            continue;
+    // Suppress alerts for problems that only result from a leaderless Raft group or a stalled disk. The cause raises its
+    // own alert, which links to the right runbook.
+    let is_consequence = |one: &Explanation| match one.reason {
+        Reason::PolicyUnknown => {
+            facts.cluster.waits_for_policy && (lacks_controller || facts.cluster.is_disk_stalled)
         }
-        found.extend(alert_kind_of(&explanation, known, facts).map(|kind| (kind, explanation)));
-    }
+        Reason::ServiceFailing => {
+            one.alert == Some(&kinds::OUT_OF_SERVICE) && leaderless.contains(&one.subject)
+        }
+        _ => false,
+    };
+    all.retain(|one| !is_consequence(one));
     // The replicas of a removed node serve no clients, so their problems raise no alerts.
-    found.retain(|(_, explanation)| {
-        !facts.cluster.is_removed || explanation.reason == Reason::Removed
-    });
+    all.retain(|one| !facts.cluster.is_removed || one.reason == Reason::Removed);
+    let found = all.into_iter().filter_map(|one| Some((alert_kind_of(&one)?, one)));
     let symptom = |(kind, Explanation { subject, sentence, advice, .. })| {
         let known = partitions.get(subject.as_str()).map(|known| known.name());
         let (part, sentence) = match known.or_else(|| partition_in(&subject)) {
@@ -60,7 +46,7 @@ pub fn symptoms(facts: &NodeDiagnosticSnapshot) -> Vec<Symptom> {
         let advice = if advice.is_empty() { "duramen explain node".into() } else { advice };
         Symptom { kind, part, sentence, advice }
     };
-    found.into_iter().map(symptom).collect()
+    found.map(symptom).collect()
 }
 
 /// Returns the partition that a path belongs to, such as `orders/0` for `node/partitions/orders/0/raft`.
@@ -72,16 +58,10 @@ fn partition_in(path: &str) -> Option<&str> {
 
 /// Returns the kind of alert that an explanation raises. Returns `None` for a healthy state, and for damaged files,
 /// whose alert is raised separately.
-fn alert_kind_of(
-    explanation: &Explanation,
-    known: Option<&PartitionFacts>,
-    facts: &NodeDiagnosticSnapshot,
-) -> Option<&'static Kind> {
-    let is_from = |rule: &dyn Fn(&PartitionFacts) -> Option<Explanation>| {
-        known.and_then(rule).is_some_and(|found| found.sentence == explanation.sentence)
-    };
-    let is_damage =
-        || facts.cluster.damage.iter().any(|one| one.description == explanation.sentence);
+fn alert_kind_of(explanation: &Explanation) -> Option<&'static Kind> {
+    if let Some(kind) = explanation.alert {
+        return Some(kind).filter(|kind| **kind != kinds::DAMAGE);
+    }
     Some(match explanation.reason {
         Reason::DuplicateNode => &kinds::DUPLICATE_NODE,
         Reason::NoMajority => &kinds::NO_MAJORITY,
@@ -99,11 +79,6 @@ fn alert_kind_of(
                 &kinds::SLOW_REQUESTS
             }
         }
-        Reason::ServiceFailing if is_damage() => return None,
-        Reason::ServiceFailing if is_from(&|known| partition::service(known, facts)) => {
-            &kinds::OUT_OF_SERVICE
-        }
-        Reason::ServiceFailing if is_from(&tiering::explain_tiering) => &kinds::STORE_AWAY,
         Reason::ServiceFailing => &kinds::DEGRADED,
         Reason::Overloaded => &kinds::OVERLOADED,
         Reason::ConnectionsFull => &kinds::CONNECTIONS_FULL,
@@ -115,11 +90,6 @@ fn alert_kind_of(
         | Reason::Joining
         | Reason::CatalogueBehind
         | Reason::Leaving => &kinds::NOT_READY,
-        Reason::BadClient
-            if is_from(&|known| transactions::explain_open_transaction(known, facts)) =>
-        {
-            &kinds::OPEN_TRANSACTION
-        }
         Reason::BadClient | Reason::ConsumerStuck => &kinds::BAD_CLIENT,
         Reason::Handling
         | Reason::Flushing

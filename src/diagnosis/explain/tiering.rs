@@ -3,6 +3,7 @@
 use super::wording::blank_explanation;
 use super::{Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason};
 use duramen_api::tiering::TieringState as State;
+use duramen_observe::alerts::kinds;
 use duramen_supervision::State as ActorState;
 
 const OUTAGE_IMPACT: &str = "appends and reads of local records continue, and no local record is removed; \
@@ -50,6 +51,7 @@ pub(super) fn explain_tiering(known: &PartitionFacts) -> Option<Explanation> {
         sentence,
         next,
         advice: advice.into(),
+        alert: is_trouble.then_some(&kinds::STORE_AWAY),
         ..blank_explanation(known.path(), reason)
     })
 }

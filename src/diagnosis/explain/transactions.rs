@@ -4,6 +4,7 @@ use super::rules::LISTED_PER_KIND_MAX;
 use super::wording::{blank_explanation, plural};
 use super::{Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason, StuckTransactionMarker};
 use duramen_model::format_duration;
+use duramen_observe::alerts::kinds;
 use std::time::Duration;
 
 /// The age at which an open transaction counts as a problem. This is the default transaction timeout of Kafka's
@@ -38,8 +39,10 @@ pub(super) fn explain_open_transaction(
     facts: &NodeDiagnosticSnapshot,
 ) -> Option<Explanation> {
     let (sentence, age) = oldest(partition_facts, facts)?;
-    let reason = if age >= LONG_OPEN_THRESHOLD { Reason::BadClient } else { Reason::Serving };
+    let is_long = age >= LONG_OPEN_THRESHOLD;
+    let reason = if is_long { Reason::BadClient } else { Reason::Serving };
     Some(Explanation {
+        alert: is_long.then_some(&kinds::OPEN_TRANSACTION),
         sentence,
         since: Some(age),
         next: "readers and retention continue when it commits, aborts or reaches its timeout".into(),

@@ -7,6 +7,7 @@ pub(super) fn blank_explanation(subject: &str, reason: Reason) -> Explanation {
     Explanation {
         subject: subject.to_owned(),
         reason,
+        alert: None,
         sentence: String::new(),
         since: None,
         next: String::new(),
