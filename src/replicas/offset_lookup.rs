@@ -14,10 +14,9 @@ use duramen_api::topics::{LocalOrRemotePartition, Topics};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::ENDS_MAX;
 use duramen_frontends::peers::connection_pool::{ON_OWN_BEHALF, PeerConnectionPool};
+use duramen_frontends::peers::router::at_leaders;
 use duramen_model::{GroupId, NodeId, Offset, Timestamp, TopicId, TopicName};
-use futures_util::future::join_all;
 use pb::peer_client::PeerClient;
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,9 +35,6 @@ pub(crate) struct PartitionOffsetLookup {
     control: Arc<dyn ControlApi>,
     links: PeerConnectionPool,
 }
-
-/// The partitions that another node leads, each with its index in the original request.
-type RemoteOffsetQueries = Vec<(usize, ExtentQuery)>;
 
 impl PartitionOffsetLookup {
     pub fn new(topics: NodeTopicService, links: PeerConnectionPool) -> Self {
@@ -110,29 +106,24 @@ impl PartitionOffsetLookup {
         extents
     }
 
-    /// Queries another node for the offsets of the partitions that it leads. Returns `None` if the node does not
-    /// respond.
+    /// Queries another node for the offsets of the partitions that it leads.
     async fn query_node(
         &self,
         node: NodeId,
-        remote_queries: &RemoteOffsetQueries,
-    ) -> Option<Vec<Option<PartitionOffsetBounds>>> {
+        queries: Vec<ExtentQuery>,
+    ) -> Vec<Option<PartitionOffsetBounds>> {
         let address = self.topics.address_of(node);
-        let mut extents = Vec::with_capacity(remote_queries.len());
-        for chunk in remote_queries.chunks(ENDS_MAX) {
-            let response = self.call(&address, chunk).await?;
+        let mut extents = Vec::with_capacity(queries.len());
+        for chunk in queries.chunks(ENDS_MAX) {
+            let Some(response) = self.call(&address, chunk).await else { break };
             extents.extend((0..chunk.len()).map(|index| extent_in(&response, index)));
         }
-        Some(extents)
+        extents
     }
 
-    async fn call(
-        &self,
-        address: &str,
-        remote_queries: &[(usize, ExtentQuery)],
-    ) -> Option<pb::EndsResponse> {
+    async fn call(&self, address: &str, queries: &[ExtentQuery]) -> Option<pb::EndsResponse> {
         let cluster_id = self.control.catalogue().cluster_id.clone();
-        let partitions = remote_queries.iter().map(|(_, (at, offset))| pb::PartitionName {
+        let partitions = queries.iter().map(|(at, offset)| pb::PartitionName {
             topic: at.topic.to_string(),
             partition: at.partition,
             time_of: offset.map(|offset| offset.0),
@@ -187,7 +178,7 @@ impl EndOffsetsApi for PartitionOffsetLookup {
         let node = self.clone();
         Box::pin(async move {
             let mut extents = node.local_leader_offsets(&queries).await;
-            let mut elsewhere: BTreeMap<NodeId, RemoteOffsetQueries> = BTreeMap::new();
+            let (mut positions, mut elsewhere) = (Vec::new(), Vec::new());
             for (position, (at, offset)) in queries.into_iter().enumerate() {
                 if extents[position].is_some() {
                     continue;
@@ -196,25 +187,17 @@ impl EndOffsetsApi for PartitionOffsetLookup {
                 // be slightly stale.
                 extents[position] = node.extent_here(&at);
                 let leader = node.topics.leader(at.topic.as_str(), at.partition);
-                let other = leader.filter(|known| Some(known.node) != node.control.node());
-                if let Some(leader) = other {
-                    elsewhere.entry(leader.node).or_default().push((position, (at, offset)));
+                if let Some(leader) = leader.filter(|known| Some(known.node) != node.control.node())
+                {
+                    positions.push(position);
+                    elsewhere.push((leader.node, (at, offset)));
                 }
             }
-            let requests = elsewhere
-                .iter()
-                .map(|(leader, remote_queries)| node.query_node(*leader, remote_queries));
-            for (response, remote_queries) in
-                join_all(requests).await.into_iter().zip(elsewhere.values())
-            {
-                // If a node is unreachable or its version lacks this request, its partitions keep the local values.
-                for (reported, (position, _)) in
-                    response.unwrap_or_default().into_iter().zip(remote_queries)
-                {
-                    let Some(reported) = reported else { continue };
-                    let start = reported.start.or(extents[*position].and_then(|own| own.start));
-                    extents[*position] = Some(PartitionOffsetBounds { start, ..reported });
-                }
+            let reports = at_leaders(elsewhere, |leader, led| node.query_node(leader, led)).await;
+            for (position, reported) in positions.into_iter().zip(reports) {
+                let Some(reported) = reported.flatten() else { continue };
+                let start = reported.start.or(extents[position].and_then(|own| own.start));
+                extents[position] = Some(PartitionOffsetBounds { start, ..reported });
             }
             extents
         })

@@ -5,16 +5,16 @@ use crate::log::batch::Marker;
 use duramen_api::partition::PartitionApi;
 use duramen_api::transactions::{TransactionParticipant, TxnOffsetsRequest};
 use duramen_frontends::peers::CALL_MAX;
+use duramen_frontends::peers::router::at_leaders;
 use duramen_guards::RetryPolicy;
 use duramen_metadata::coverage_point;
-use duramen_model::{GroupId, NodeId};
+use duramen_model::GroupId;
 use duramen_services::host::ServiceHandle;
 use duramen_services::transactions::{
     PendingTransactionMarker, TransactionCoordinatorRequest, TransactionCoordinatorState,
 };
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -74,29 +74,23 @@ impl LocalTransactionCoordinators {
         marker: Marker,
         participants: Vec<TransactionParticipant>,
     ) -> UndeliveredMarkers {
-        let mut by_leader: BTreeMap<Option<NodeId>, Vec<TransactionParticipant>> = BTreeMap::new();
-        for participant in participants {
-            let leader = match &participant {
-                TransactionParticipant::Partition(topic, partition) => {
-                    self.leader((*topic, *partition))
-                }
-                TransactionParticipant::Group(group) => self.0.groups.coordinator(group),
-            };
-            by_leader.entry(leader).or_default().push(participant);
-        }
-        let deliveries = by_leader.into_iter().map(|(leader, led_participants)| async move {
+        let leader_of = |participant: &TransactionParticipant| match participant {
+            TransactionParticipant::Partition(topic, partition) => {
+                self.leader((*topic, *partition))
+            }
+            TransactionParticipant::Group(group) => self.0.groups.coordinator(group),
+        };
+        let items = participants.into_iter().map(|one| (leader_of(&one), one)).collect();
+        let outcomes = at_leaders(items, |leader, led: Vec<_>| async move {
             let errors = match leader {
-                None => vec![Some("no leader is known".into()); led_participants.len()],
-                Some(node) if self.is_me(node) => {
-                    self.write_local_markers(marker, &led_participants).await
-                }
-                Some(node) => {
-                    self.client_for_node(node).send_marker(marker, &led_participants).await
-                }
+                None => vec![Some("no leader is known".into()); led.len()],
+                Some(node) if self.is_me(node) => self.write_local_markers(marker, &led).await,
+                Some(node) => self.client_for_node(node).send_marker(marker, &led).await,
             };
-            led_participants.into_iter().zip(errors).filter_map(|(one, error)| Some((one, error?)))
+            led.into_iter().zip(errors).collect()
         });
-        let failed = join_all(deliveries).await.into_iter().flatten();
+        let outcomes = outcomes.await.into_iter().flatten();
+        let failed = outcomes.filter_map(|(participant, error)| Some((participant, error?)));
         failed.filter(|(participant, _)| !self.is_deleted(participant)).collect()
     }
 

@@ -6,10 +6,13 @@ use super::ports::{assert_permitted, refusal};
 use super::raw::{OPEN_TO_THE_KNOWN, methods};
 use super::{Issuer, batch, change, code, raw};
 use crate::tls::{Pki, Port, issued, options};
+use bytes::Bytes;
 use duramen::testing::{Cluster, PATIENCE, TestNode, block_on, until};
+use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::pb::duramen::v1::change_access_request::Change;
 use duramen_client::wire::peer::PeerProof;
 use duramen_client::{Admin, Bearer, Client, ClientOptions, Target};
+use duramen_frontends::grpc::{Forwarding, METHODS};
 use duramen_guards::tls::{ClientTls, TlsFiles};
 use duramen_model::FIRST_TOPIC;
 use rustls::pki_types::ServerName;
@@ -114,6 +117,70 @@ fn a_certificate_without_rights_gets_nothing_by_any_method_and_one_with_them_doe
         }
     }
     assert_eq!(told("/grpc.health.v1.Health/Check", &canary), None);
+}
+
+#[test]
+fn every_method_judges_its_client_at_a_follower_and_at_a_node_without_a_replica() {
+    let pki = Rc::new(Pki::new());
+    let of_nodes = Rc::clone(&pki);
+    let cluster = Cluster::start_with(4, move |settings| {
+        settings.tls.dir = Some(of_nodes.node(settings.node.name.as_ref().unwrap()));
+        settings.access.admins = vec!["root".into()];
+        settings.access.enabled = true;
+    });
+    let [root, canary, alice] = ["root", "canary", "alice"].map(|name| pki.client(name));
+    let mut admin = client(cluster.node(1).rpc_addr(), options(&root)).admin();
+    enforce(&mut admin, "p, alice, *, *");
+    let (name, settings) = ("other".into(), None);
+    let other = pb::CreateTopicRequest { name, partitions: 1, replication_factor: 3, settings };
+    block_on(admin.create_topic(other)).unwrap();
+    raw::create_group(client(cluster.node(1).rpc_addr(), options(&root)).groups());
+    cluster.until_settled();
+    let leader = cluster.leader_of("other", 0);
+    let find = |has_replica: bool| {
+        let mut others = cluster.nodes().filter(|(number, _)| *number != leader);
+        others
+            .find(|(_, node)| node.partitions().get("other", 0).is_some() == has_replica)
+            .unwrap()
+            .1
+    };
+    let nodes = [find(true), find(false)];
+    let [canary, alice] = [canary, alice].map(|dir| tls(&dir, "client"));
+    let as_node = tls(&pki.node("n9"), "node");
+    // These would take away the nodes, the topic or the group that the later rows need.
+    let is_destructive = |path: &str| {
+        ["LeaveNode", "DeleteTopic", "DeleteGroup"].iter().any(|it| path.ends_with(it))
+    };
+    for node in nodes {
+        let connect = |tls| raw::secured(node.rpc_addr(), tls);
+        for method in METHODS.iter().filter(|method| !method.name.starts_with("grpc.")) {
+            let path = format!("/{}", method.name);
+            let told = refusal(connect(&canary), &path, None, PATIENCE);
+            // Only a group's coordinator knows what a client would need for it.
+            let is_of_group = path.ends_with("DescribeGroup") || path.ends_with("DeleteGroup");
+            if is_of_group {
+                assert!(told.is_some(), "{path}");
+            } else if OPEN_TO_THE_KNOWN.contains(&&*path) {
+                assert_permitted(connect(&canary), &path, None);
+            } else {
+                assert_eq!(told, Some((Code::PermissionDenied, lacking(&path))), "{path}");
+            }
+            if raw::is_for_nodes(&path) {
+                continue;
+            }
+            if !is_destructive(&path) {
+                assert_permitted(connect(&alice), &path, None);
+            }
+            // A node's certificate opens exactly the methods that the table lets nodes pass on as their own.
+            let metadata = [("duramen-forwarded", "1".to_owned())];
+            let opened = block_on(async {
+                raw::open(connect(&as_node).await, &path, &metadata, Bytes::new()).await
+            });
+            let is_turned_away =
+                opened.is_err_and(|status| status.message().contains("is a node's"));
+            assert_eq!(is_turned_away, method.forwarding != Forwarding::AsNode, "{path}");
+        }
+    }
 }
 
 /// One request within TLS.

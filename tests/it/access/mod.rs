@@ -2,7 +2,7 @@
 
 mod audit;
 mod certificates;
-mod cluster;
+pub mod cluster;
 mod groups;
 mod kafka;
 mod kafka_rules;

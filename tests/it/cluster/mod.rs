@@ -26,6 +26,7 @@ mod placement;
 mod recovery;
 mod reports;
 mod rollback;
+mod round_trips;
 mod routing;
 mod settings_changes;
 mod shortened;

@@ -341,12 +341,14 @@ fn a_registered_service_is_found_until_its_time_ends() {
 #[test]
 fn a_node_without_a_replica_of_the_registrations_resolves_services() {
     duramen_sim::simulate(|| {
-        let cluster = duramen::testing::Cluster::start_with(8, |settings| {
+        let issuer = crate::access::Issuer::new();
+        let cluster = crate::access::cluster::start_with(&issuer, 8, |settings| {
             settings.dns.addr = Some((settings.gossip.addr.ip(), 8600).into());
         });
         let port = cluster.node(1).http_addr().to_string();
         let body = r#"{"name":"web","address":"10.0.0.7:80","ttl_ms":3600000}"#;
         until("it is registered", || http(&port, "POST", "/v1/services", body).0 == 200);
+        crate::access::cluster::enforce_everywhere(&issuer, &cluster, "");
         for (_, node) in cluster.nodes() {
             let client = Client(node.settings().dns.addr.unwrap());
             until("it is found", || {

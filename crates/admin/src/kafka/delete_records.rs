@@ -8,9 +8,11 @@ use duramen_frontends::cluster::CATALOGUE_WAIT;
 use duramen_frontends::kafka::admin::{
     Code, KafkaSession, OK, control_error_code, read_error_code, topic_error_code,
 };
+use duramen_frontends::peers::router::concurrently;
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::Command;
 use duramen_model::{Offset, TopicId, TopicName};
+use futures_util::StreamExt;
 use kafka_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsTopic,
 };
@@ -67,10 +69,10 @@ async fn delete_in(
     }
     // No replica has the topic id 0, so the lookups below fail if the topic is unknown.
     let id = TopicId(session.app.topics.keyed_topic(topic.as_str()).map_or(0, |known| known.id));
-    let mut found = Vec::with_capacity(request.partitions.len());
-    for partition in &request.partitions {
-        found.push(resolve_delete_offset(session, &topic, id, partition).await);
-    }
+    let lookups =
+        request.partitions.iter().map(|it| resolve_delete_offset(session, &topic, id, it));
+    let lookups: Vec<_> = lookups.collect();
+    let found: Vec<_> = concurrently(lookups).collect().await;
     let before: BTreeMap<u32, Offset> =
         found.iter().flatten().map(|(n, at, _)| (*n, *at)).collect();
     let deleted = if before.is_empty() {

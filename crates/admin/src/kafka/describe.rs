@@ -7,9 +7,11 @@ use super::topics::{check_may_change, until_current};
 use duramen_frontends::kafka::admin::{
     Code, KafkaError, KafkaSession, code_and_text, control_error_code, denial_error_code,
 };
+use duramen_frontends::peers::router::concurrently;
 use duramen_metadata::access::{ANYONE, Action, Denied};
 use duramen_metadata::cluster::Command;
 use duramen_model::TopicName;
+use futures_util::StreamExt;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -157,12 +159,12 @@ pub async fn describe_configs(
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let current = until_current(session).await;
-    let mut all = Vec::with_capacity(request.resources.len());
-    for resource in &request.resources {
-        all.push(
-            configs_of_resource(session, resource.resource_type, &resource.resource_name).await,
-        );
-    }
+    let session = &*session;
+    let lookups = request.resources.iter();
+    let lookups: Vec<_> = lookups
+        .map(|it| configs_of_resource(session, it.resource_type, &it.resource_name))
+        .collect();
+    let all: Vec<_> = concurrently(lookups).collect().await;
     let results = request.resources.into_iter().zip(all).map(|(resource, found)| {
         let found = found.map_err(|refusal| match (refusal.0, &current) {
             // Do not report a topic as unknown while this node's catalogue may be stale. Management tools would

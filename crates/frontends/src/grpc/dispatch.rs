@@ -4,7 +4,7 @@
 use super::admin::BoxedService;
 use super::log::DuramenLogService;
 use super::log_v1::LogV1Service;
-use super::methods::{self, PROTOCOL};
+use super::methods::{self, Forwarding, Input, Method, PROTOCOL};
 use super::reauthorize::ReauthorizingRequestBody;
 use super::relay::{self, GrpcCallForwarder};
 use super::reply::{self, CallGuards, StatusRewritingResponseBody, rewrite_response};
@@ -51,28 +51,6 @@ use tower::util::BoxCloneSyncService;
 pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
 /// The service that other nodes call.
 const PEER_SERVICE: &str = "duramen.v1.Peer";
-/// The client methods that nodes forward to each other.
-const FORWARDED_METHODS: [&str; 5] = [
-    "/duramen.v1.Log/Produce",
-    "/duramen.v1.Admin/RegisterService",
-    "/duramen.v1.Admin/DeregisterService",
-    "/duramen.v1.Transactions/ListTransactions",
-    "/duramen.v1.Transactions/AbortTransaction",
-];
-/// The path prefix of the work queue's gRPC methods. A node may forward any of these methods to another node.
-const QUEUE: &str = "/duramen.v1.Queue/";
-/// The work queue methods in which a worker's call may stay open while it waits for messages.
-const WORKER_METHODS: [&str; 3] = ["Dequeue", "DequeueStream", "GetOffer"];
-/// The path prefixes of the gRPC services that carry records, whose messages may be as large as a record batch.
-const RECORD_SERVICES: [&str; 3] = ["/duramen.v1.Log/", "/duramen.v1.Keys/", QUEUE];
-/// The unary methods that return records or jobs, but cannot return fewer when memory is short.
-const FIXED_SIZE_READS: [&str; 5] = [
-    "/duramen.v1.Keys/GetKeys",
-    "/duramen.v1.Queue/Dequeue",
-    "/duramen.v1.Queue/GetMessage",
-    "/duramen.v1.Queue/PeekQueue",
-    "/log.v1.Log/Consume",
-];
 /// The gRPC health check method, which health probes call.
 const PROBE: &str = "/grpc.health.v1.Health/Check";
 
@@ -263,7 +241,8 @@ impl hyper::service::Service<http::Request<Incoming>> for GrpcDispatcher {
     type Future = Either<GrpcResponseFuture, BoxFuture<Self::Response, Infallible>>;
 
     fn call(&self, call: http::Request<Incoming>) -> Self::Future {
-        let needed = methods::required_access(call.uri().path());
+        let method = methods::find(call.uri().path());
+        let needed = method.access;
         let (header, keyless_token) = if needed == RequiredAccess::Nothing {
             (None, None)
         } else {
@@ -276,7 +255,7 @@ impl hyper::service::Service<http::Request<Incoming>> for GrpcDispatcher {
         let is_held = !matches!(needed, RequiredAccess::Nothing | RequiredAccess::Node)
             && self.authenticator.holds_clients();
         if password.is_none() && keyless_token.is_none() && !is_held {
-            return Either::Left(self.handle_call(call, needed, None));
+            return Either::Left(self.handle_call(call, method, None));
         }
         let own = self.clone();
         Either::Right(Box::pin(async move {
@@ -292,7 +271,7 @@ impl hyper::service::Service<http::Request<Incoming>> for GrpcDispatcher {
                 }
                 None => None,
             };
-            own.handle_call(call, needed, password_result.as_ref()).await
+            own.handle_call(call, method, password_result.as_ref()).await
         }))
     }
 }
@@ -301,17 +280,17 @@ impl GrpcDispatcher {
     fn handle_call(
         &self,
         call: http::Request<Incoming>,
-        needed: RequiredAccess,
+        method: &Method,
         password: Option<&PasswordCheckResult>,
     ) -> GrpcResponseFuture {
-        let mut call = self.limit_request(call, needed);
+        let mut call = self.limit_request(call, method);
         if let Some(client) = &self.client {
             call.extensions_mut().insert(client.clone());
         }
         if let Some(reconnect) = &self.reconnect {
             call.extensions_mut().insert(reconnect.clone());
         }
-        let open = self.begin_call(&mut call);
+        let open = self.begin_call(&mut call, method);
         let response =
             move |reply, client, guards| GrpcResponseFuture { reply, client, open, guards };
         let uri = call.uri().clone();
@@ -325,29 +304,29 @@ impl GrpcDispatcher {
                 return response(overloaded_response(), self.client.clone(), (None, None));
             }
         }
-        let permit = match self.permit(needed, uri.path()) {
+        let permit = match self.permit(method) {
             Ok(permit) => Some(permit),
             Err(taken) => {
                 return response(rejection_response(taken), self.client.clone(), (None, None));
             }
         };
         let mut used = self.client.as_ref().map(|client| client.slot.call());
-        if let Err(denied) = self.admit(&mut call, needed, password) {
+        if let Err(denied) = self.admit(&mut call, method, password) {
             return response(rejection_response(denied), self.client.clone(), (permit, None));
         }
         // A health check does not protect its connection from eviction at the connection limit.
-        if needed != RequiredAccess::Nothing {
+        if method.access != RequiredAccess::Nothing {
             used = used.map(OpenCallCountGuard::authorized);
         }
         if let Some(relay) = &self.relay
-            && let Some(target) = relay.target(&call)
+            && let Some(target) = relay.target(method, &call)
         {
             let reply = target
                 .map_or_else(rejection_response, |at| relay_call(Arc::clone(relay), at, call));
             return response(reply, self.client.clone(), (permit, used));
         }
         let (reply, client) = self.call_service(name, call);
-        response(self.after_room_for_response(uri.path(), reply), client, (permit, used))
+        response(self.after_room_for_response(method, reply), client, (permit, used))
     }
 
     /// Passes a call to its service. Generated servers are always ready, so none is polled first.
@@ -376,13 +355,11 @@ impl GrpcDispatcher {
     /// Delays a call that reads records or jobs until there is memory for its response.
     fn after_room_for_response(
         &self,
-        path: &str,
+        method: &Method,
         reply: BoxFuture<GrpcHttpResponse, Infallible>,
     ) -> BoxFuture<GrpcHttpResponse, Infallible> {
         let account = match &self.client {
-            Some(client)
-                if FIXED_SIZE_READS.contains(&path) && client.responses.is_under_pressure() =>
-            {
+            Some(client) if method.is_fixed_size_read && client.responses.is_under_pressure() => {
                 client.responses.clone()
             }
             _ => return reply,
@@ -397,22 +374,15 @@ impl GrpcDispatcher {
     }
 
     /// Limits the time and memory that a call's request may take.
-    fn limit_request(
-        &self,
-        call: http::Request<Incoming>,
-        needed: RequiredAccess,
-    ) -> GrpcHttpRequest {
+    fn limit_request(&self, call: http::Request<Incoming>, method: &Method) -> GrpcHttpRequest {
         let (head, body) = call.into_parts();
-        let path = head.uri.path();
         let limits = &self.limits;
-        let (request_budget, bytes_max) = match needed {
+        let (request_budget, bytes_max) = match method.access {
             RequiredAccess::Node => (&limits.peer_budget, MessageSizeLimit::Other),
-            _ if RECORD_SERVICES.iter().any(|service| path.starts_with(service)) => {
-                (&limits.client_budget, limits.bytes_max)
-            }
+            _ if method.carries_records() => (&limits.client_budget, limits.bytes_max),
             _ => (&limits.client_budget, MessageSizeLimit::Fixed(MESSAGE_BYTES_MAX)),
         };
-        let is_stream = methods::is_stream(path);
+        let is_stream = method.input != Input::Message;
         let body = DrainOnDropBody::new(body).skip_drain_if(is_stream);
         let body =
             request_budget.of_call(&PROTOCOL, body, limits.receive_timeout, bytes_max, is_stream);
@@ -424,11 +394,11 @@ impl GrpcDispatcher {
     }
 
     /// Acquires a permit from the limit on open calls that applies to this call. Fails if that limit has been reached.
-    fn permit(&self, needed: RequiredAccess, path: &str) -> Result<CallPermit, TooManyCalls> {
+    fn permit(&self, method: &Method) -> Result<CallPermit, TooManyCalls> {
         let [of_clients, of_nodes, of_workers] = &self.call_limits;
-        if needed == RequiredAccess::Node {
+        if method.access == RequiredAccess::Node {
             of_nodes.try_acquire()
-        } else if path.strip_prefix(QUEUE).is_some_and(|method| WORKER_METHODS.contains(&method)) {
+        } else if method.is_for_workers {
             of_workers.try_acquire().or_else(|_| of_clients.try_acquire())
         } else {
             of_clients.try_acquire()
@@ -439,12 +409,12 @@ impl GrpcDispatcher {
     fn admit(
         &self,
         call: &mut GrpcHttpRequest,
-        needed: RequiredAccess,
+        method: &Method,
         password: Option<&PasswordCheckResult>,
     ) -> Result<(), Denied> {
         // A call without a connection comes from this process.
         let Some(client) = &self.client else { return Ok(()) };
-        let path = call.uri().path();
+        let (path, needed) = (call.uri().path(), method.access);
         if needed == RequiredAccess::Nothing {
             return Ok(());
         }
@@ -454,17 +424,17 @@ impl GrpcDispatcher {
             client.peer,
             (&PROTOCOL, path),
         )?;
-        if let Some(name) = relay::client_of(call) {
+        if let Some(name) = relay::client_of(method, call) {
             auth = auth.relayed_for(&name);
         }
-        if !is_for_nodes(needed, call) {
+        if !is_for_nodes(method, call) {
             auth.check_is_client()?;
         }
         let is_log_v1 = path.starts_with("/log.v1.");
         let admitted = auth
             .check_required_access(needed)
             .map_err(|denied| if is_log_v1 { denied.of_the_book() } else { denied });
-        if !methods::is_stream(path) && !matches!(needed, RequiredAccess::Topic(_)) {
+        if method.input == Input::Message && !matches!(needed, RequiredAccess::Topic(_)) {
             let again = auth.clone();
             call.body_mut().require(again, needed);
         }
@@ -474,12 +444,9 @@ impl GrpcDispatcher {
 
     /// Assigns a call its request id and trace context. Returns `None` for a produce stream, in which each request is
     /// instead assigned its own id when it is read.
-    fn begin_call(&self, call: &mut GrpcHttpRequest) -> Option<InFlightCallGuard> {
-        let path = call.uri().path();
-        let counts_requests = methods::counts_requests(path);
-        let method = methods::index(path);
-        let head = CallMethodAndTraceContext::new(method, call.headers());
-        if counts_requests {
+    fn begin_call(&self, call: &mut GrpcHttpRequest, method: &Method) -> Option<InFlightCallGuard> {
+        let head = CallMethodAndTraceContext::new(method.metric, call.headers());
+        if method.input == Input::Requests {
             call.extensions_mut().insert(head);
             return None;
         }
@@ -489,12 +456,10 @@ impl GrpcDispatcher {
     }
 }
 
-/// Returns whether a node may make this call under its own identity. That holds for calls between nodes and for
-/// forwarded calls.
-fn is_for_nodes<B>(needed: RequiredAccess, call: &http::Request<B>) -> bool {
-    let path = call.uri().path();
-    let is_passed_on = FORWARDED_METHODS.contains(&path) || path.starts_with(QUEUE);
-    needed == RequiredAccess::Node || (is_passed_on && is_forwarded(call.headers()))
+/// Returns whether a node may make this call under its own identity.
+fn is_for_nodes<B>(method: &Method, call: &http::Request<B>) -> bool {
+    method.access == RequiredAccess::Node
+        || method.forwarding == Forwarding::AsNode && is_forwarded(call.headers())
 }
 
 fn rejection_response(error: impl Into<Refusal>) -> BoxFuture<GrpcHttpResponse, Infallible> {
@@ -570,7 +535,7 @@ mod tests {
         let is_for_nodes = |path: &'static str, forwarded: bool| {
             let call = http::Request::builder().uri(path);
             let call = if forwarded { call.header("duramen-forwarded", "1") } else { call };
-            super::is_for_nodes(methods::required_access(path), &call.body(()).unwrap())
+            super::is_for_nodes(methods::find(path), &call.body(()).unwrap())
         };
         assert!(is_for_nodes("/duramen.v1.Peer/Exchange", false));
         assert!(is_for_nodes("/duramen.v1.Log/Produce", true));

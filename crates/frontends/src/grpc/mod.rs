@@ -41,7 +41,7 @@ use tonic::{Response, Status};
 pub use admin::{AdminServices, BoxedService};
 pub use dispatch::ConnectedClient;
 pub use groups::GroupsServiceDeps;
-pub use methods::PROTOCOL;
+pub use methods::{Forwarding, METHODS, PROTOCOL};
 pub use peer::{PeerService, PeerServiceDeps};
 pub use serve::{GrpcClusterDeps, GrpcFrontend, RpcLimits};
 pub(super) use web::GrpcWebEndpoint;

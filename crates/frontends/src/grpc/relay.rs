@@ -2,6 +2,7 @@
 //! command behind a forwarded port, can reach only one node. That node only knows the consumer groups that it
 //! coordinates and the replicas that it hosts.
 
+use super::methods::{Forwarding, Method};
 use crate::net::authenticator::CallerAuthorizer;
 use crate::peers::connection_pool::{CONNECT_MAX, ON_BEHALF_OF, PeerConnectionPool, on_behalf_of};
 use crate::refusal::Refusal;
@@ -29,34 +30,12 @@ const REQUEST_BYTES_MAX: usize = 1 << 20;
 
 const FETCH: &str = "/duramen.v1.Log/FetchOnce";
 const COMMIT: &str = "/duramen.v1.Groups/CommitPositions";
-/// The methods that a node forwards to the responsible node even if the client names no target. The node that handles
-/// the call authorizes the client.
-const FORWARDED_METHODS: [&str; 3] =
-    ["/duramen.v1.Schemas/Send", "/duramen.v1.Keys/GetKeys", "/duramen.v1.Keys/PutKey"];
-
-/// The methods that can be relayed. None of them waits for new data, and all are safe to retry.
-const RELAYABLE_METHODS: &[&str] = &[
-    "/duramen.v1.Observe/Usage",
-    FETCH,
-    COMMIT,
-    "/duramen.v1.Log/Describe",
-    "/duramen.v1.Log/Metadata",
-    "/duramen.v1.Admin/ClusterStatus",
-    "/duramen.v1.Observe/Alerts",
-    "/duramen.v1.Groups/ListGroups",
-    "/duramen.v1.Groups/DescribeGroup",
-];
 
 /// Returns the client on whose behalf a call claims to be made, or `None` if the call is not relayed.
-pub fn client_of<B>(call: &Request<B>) -> Option<String> {
-    is_relayed(call).then(|| on_behalf_of(&MetadataMap::from_headers(call.headers().clone())))
-}
-
-/// Returns whether a call claims to be made on behalf of a client.
-fn is_relayed<B>(call: &Request<B>) -> bool {
-    let path = call.uri().path();
-    (RELAYABLE_METHODS.contains(&path) || FORWARDED_METHODS.contains(&path))
-        && call.headers().contains_key(ON_BEHALF_OF)
+pub fn client_of<B>(method: &Method, call: &Request<B>) -> Option<String> {
+    let is_relayed = matches!(method.forwarding, Forwarding::AsClient | Forwarding::OnRequest)
+        && call.headers().contains_key(ON_BEHALF_OF);
+    is_relayed.then(|| on_behalf_of(&MetadataMap::from_headers(call.headers().clone())))
 }
 
 #[derive(Debug)]
@@ -70,13 +49,13 @@ impl GrpcCallForwarder {
     const RESPONSE_TIMEOUT: Duration = CONNECT_MAX.saturating_mul(2);
 
     /// Returns the address of the node that a call is addressed to, or `None` if it names no node or this one.
-    pub fn target<B>(&self, call: &Request<B>) -> Option<Result<String, Refusal>> {
+    pub fn target<B>(&self, method: &Method, call: &Request<B>) -> Option<Result<String, Refusal>> {
         let number = call.headers().get(RELAY_TO_KEY)?.to_str().ok();
         let node = number.and_then(|number| number.parse().ok()).map(NodeId);
         if node.is_some() && node == self.control.node() {
             return None;
         }
-        if !RELAYABLE_METHODS.contains(&call.uri().path()) {
+        if method.forwarding != Forwarding::OnRequest {
             return Some(Err(Refusal::invalid(
                 "this method is not relayed: send the request to that node directly",
             )));

@@ -3,16 +3,27 @@
 use super::errors::{Code, denial_error_code, read_error_code, topic_error_code};
 use super::metadata::epoch;
 use super::session::KafkaSession;
+use crate::peers::router::concurrently;
 use duramen_api::confirm::{ConfirmLeadershipError, confirm_leadership};
 use duramen_api::partition::{Partition, PartitionApi};
 use duramen_api::topics::LocalOrRemotePartition;
 use duramen_metadata::access::Action;
-use duramen_model::Offset;
+use duramen_model::{Offset, Term};
+use futures_util::StreamExt;
 use std::cmp::Ordering;
 use std::time::Duration;
 
 /// The value that a client sends if it does not know the partition's leader epoch.
 pub const NO_EPOCH: i32 = -1;
+
+/// A replica whose majority has confirmed during this request that it leads.
+pub(super) struct ConfirmedLeader {
+    pub replica: Partition,
+    /// The end of everything that was committed by then.
+    pub end: Offset,
+    /// The term in which it led then. A partition's only replica has none while it is out of service.
+    pub term: Option<Term>,
+}
 
 impl KafkaSession {
     /// Returns the local leader replica of a partition, after checking the client's permission and leader epoch.
@@ -24,6 +35,29 @@ impl KafkaSession {
     ) -> Result<Partition, Code> {
         let here = self.local_replica(topic, partition)?;
         check_leads(&here, known_epoch).map(|()| here)
+    }
+
+    /// Like [`KafkaSession::leader_to_read`] for many partitions, each given by its topic, number and known epoch. Also
+    /// confirms all leaders with their majorities, at the same time.
+    ///
+    /// A new leader does not immediately know what its predecessor acknowledged, and an old leader does not immediately
+    /// know that it was replaced.
+    pub(super) async fn confirmed_leaders(
+        &mut self,
+        partitions: Vec<(&str, i32, i32)>,
+    ) -> Vec<Result<ConfirmedLeader, Code>> {
+        let time = self.app.limits.request_deadline;
+        let lookup = |(topic, partition, epoch)| self.leader_to_read(topic, partition, epoch);
+        let leaders: Vec<_> = partitions.into_iter().map(lookup).collect();
+        let confirm = |leader: Result<Partition, Code>| async move {
+            let replica = leader?;
+            let end = confirmed_end(&replica, time).await.map_err(|reason| match reason {
+                ConfirmLeadershipError::NotLeader => Code::NotLeaderOrFollower,
+                ConfirmLeadershipError::NotYet => Code::OffsetNotAvailable,
+            })?;
+            Ok(ConfirmedLeader { term: replica.leads(), replica, end })
+        };
+        concurrently(leaders.into_iter().map(confirm)).collect().await
     }
 
     /// Returns this node's replica of a partition, after checking that the client may read it.

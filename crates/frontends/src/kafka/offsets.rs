@@ -3,10 +3,9 @@
 
 use super::errors::{Code, OK, read_error_code};
 use super::fetch::isolation_of;
-use super::leader::confirmed_end;
+use super::leader::ConfirmedLeader;
 use super::metadata::epoch;
 use super::session::KafkaSession;
-use duramen_api::confirm::ConfirmLeadershipError;
 use duramen_api::partition::{Isolation, Partition, PartitionApi, ReadError};
 use duramen_model::Durability;
 use duramen_model::batch::BatchHeader;
@@ -15,7 +14,6 @@ use duramen_model::{Offset, Timestamp};
 use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
-use kafka_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
 use kafka_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
@@ -23,6 +21,7 @@ use kafka_protocol::messages::{
     ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest,
     OffsetForLeaderEpochResponse,
 };
+use std::time::Duration;
 
 /// The special timestamp that requests a partition's end offset. Like the other negative timestamps, it names a
 /// position in the log rather than a time.
@@ -61,19 +60,20 @@ pub async fn handle_list_offsets(
     request: ListOffsetsRequest,
 ) -> ListOffsetsResponse {
     let isolation = isolation_of(request.isolation_level);
+    let time = session.app.limits.request_deadline;
+    let named = request.topics.iter().flat_map(|topic| {
+        let partitions = topic.partitions.iter();
+        partitions.map(|it| (topic.name.as_str(), it.partition_index, it.current_leader_epoch))
+    });
+    let named = named.collect();
+    let mut leaders = session.confirmed_leaders(named).await.into_iter();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for partition in topic.partitions {
+        // A search by time reads batches. One search at a time keeps only one batch in memory.
+        for (partition, leader) in topic.partitions.into_iter().zip(&mut leaders) {
             let index = partition.partition_index;
-            let at = partition.timestamp;
-            let found = session.find_offset(
-                &topic.name,
-                index,
-                partition.current_leader_epoch,
-                at,
-                isolation,
-            );
+            let found = async { find_offset(leader?, partition.timestamp, isolation, time).await };
             let found = found.await.map_err(|code| match code {
                 Code::OffsetNotAvailable if session.version < NOT_AVAILABLE_SINCE => {
                     Code::LeaderNotAvailable
@@ -105,24 +105,21 @@ pub async fn handle_offset_for_leader_epoch(
     session: &mut KafkaSession,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
+    let time = session.app.limits.request_deadline;
+    let named = request.topics.iter().flat_map(|topic| {
+        topic
+            .partitions
+            .iter()
+            .map(|it| (topic.topic.as_str(), it.partition, it.current_leader_epoch))
+    });
+    let named = named.collect();
+    let mut leaders = session.confirmed_leaders(named).await.into_iter();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for partition in topic.partitions {
+        for (partition, leader) in topic.partitions.into_iter().zip(&mut leaders) {
             let index = partition.partition;
-            let end = session
-                .find_offset(
-                    &topic.topic,
-                    index,
-                    partition.current_leader_epoch,
-                    LATEST,
-                    Isolation::Everything,
-                )
-                .await;
-            let end = match end {
-                Ok(end) => session.end_of_epoch(&topic.topic, &partition, end.offset).await,
-                Err(code) => Err(code),
-            };
+            let end = async { end_of_epoch(leader?, partition.leader_epoch, time).await }.await;
             let response = EpochEndOffset::default().with_partition(index);
             partitions.push(match end {
                 Ok(end) => response.with_leader_epoch(partition.leader_epoch).with_end_offset(end),
@@ -172,76 +169,54 @@ async fn first_offset_after_epoch(
     Ok(found)
 }
 
-impl KafkaSession {
-    /// Returns the offset at which the requested leader epoch ends, in a partition that ends at `end`.
-    async fn end_of_epoch(
-        &mut self,
-        topic: &str,
-        request: &OffsetForLeaderPartition,
-        end: i64,
-    ) -> Result<i64, Code> {
-        let here = self.leader_to_read(topic, request.partition, request.current_leader_epoch)?;
-        if here.describe().durability == Durability::Fsync || request.leader_epoch < 0 {
-            return Ok(end);
-        }
-        let search =
-            first_offset_after_epoch(&here, request.leader_epoch, Offset(end.unsigned_abs()));
-        let found = tokio::time::timeout(self.app.limits.request_deadline, search).await;
-        let found = found.ok().and_then(Result::ok).ok_or(Code::OffsetNotAvailable)?;
-        Ok(found.0.cast_signed())
+/// Returns the offset at which a leader epoch ends.
+async fn end_of_epoch(leader: ConfirmedLeader, epoch: i32, time: Duration) -> Result<i64, Code> {
+    let ConfirmedLeader { replica, end, .. } = leader;
+    if replica.describe().durability == Durability::Fsync || epoch < 0 {
+        return Ok(end.0.cast_signed());
     }
+    let found = tokio::time::timeout(time, first_offset_after_epoch(&replica, epoch, end)).await;
+    let found = found.ok().and_then(Result::ok).ok_or(Code::OffsetNotAvailable)?;
+    Ok(found.0.cast_signed())
+}
 
-    /// Looks up one partition of a `ListOffsets` request. `at` is either a time or a special timestamp such as `LATEST`.
-    async fn find_offset(
-        &mut self,
-        topic: &str,
-        partition: i32,
-        known_epoch: i32,
-        at: i64,
-        isolation: Isolation,
-    ) -> Result<FoundOffset, Code> {
-        let here = self.leader_to_read(topic, partition, known_epoch)?;
-        let time = self.app.limits.request_deadline;
-        let found = async {
-            // Confirm leadership with a majority first. A new leader does not immediately know what its predecessor
-            // acknowledged, and an old leader does not immediately know that it was replaced.
-            let end = confirmed_end(&here, time).await.map_err(|reason| match reason {
-                ConfirmLeadershipError::NotLeader => Code::NotLeaderOrFollower,
-                ConfirmLeadershipError::NotYet => Code::OffsetNotAvailable,
-            })?;
-            // Only the records from the end on are sure to have the current epoch.
-            let position = |offset: Offset| FoundOffset {
-                epoch: here.leads().filter(|_| offset >= end).map_or(-1, epoch),
-                ..FoundOffset::unread(offset)
-            };
-            let is_committed_only = isolation != Isolation::Everything;
-            let end = if is_committed_only { end.min(here.stable_offset()) } else { end };
-            let seen = |found: Result<FoundOffset, ReadError>| match found {
-                Ok(found) if is_committed_only && found.offset >= end.0 as i64 => Ok(NONE),
-                // Retention or a deletion has overtaken the search. Clients do not retry after "out of range".
-                Err(ReadError::OutOfRange { .. }) => Err(Code::OffsetNotAvailable),
-                found => found.map_err(|error| read_error_code(&error)),
-            };
-            match at {
-                EARLIEST => {
-                    here.known_start().map(position).map_err(|error| read_error_code(&error))
-                }
-                EARLIEST_LOCAL => {
-                    let local = here.tiering().map_or(Offset(0), |tiering| tiering.local_start);
-                    Ok(position(here.start_offset().max(local)))
-                }
-                LATEST_TIERED => {
-                    latest_tiered(&here).map_err(|rejection| read_error_code(&rejection))
-                }
-                LATEST => Ok(position(end)),
-                MAX_TIMESTAMP => seen(find_max_timestamp(&here).await),
-                time @ 0.. => seen(first_at_or_after(&here, Timestamp(time)).await),
-                _ => Err(Code::UnsupportedVersion),
-            }
+/// Looks up one partition of a `ListOffsets` request. `at` is either a time or a special timestamp such as `LATEST`.
+async fn find_offset(
+    leader: ConfirmedLeader,
+    at: i64,
+    isolation: Isolation,
+    time: Duration,
+) -> Result<FoundOffset, Code> {
+    let ConfirmedLeader { replica: here, end, term } = leader;
+    let found = async {
+        // Only the records from the end on are sure to have the current epoch.
+        let position = |offset: Offset| FoundOffset {
+            epoch: term.filter(|_| offset >= end).map_or(-1, epoch),
+            ..FoundOffset::unread(offset)
         };
-        let found = tokio::time::timeout(time, found).await;
-        found.unwrap_or(Err(Code::OffsetNotAvailable))
-    }
+        let is_committed_only = isolation != Isolation::Everything;
+        let end = if is_committed_only { end.min(here.stable_offset()) } else { end };
+        let seen = |found: Result<FoundOffset, ReadError>| match found {
+            Ok(found) if is_committed_only && found.offset >= end.0 as i64 => Ok(NONE),
+            // Retention or a deletion has overtaken the search. Clients do not retry after "out of range".
+            Err(ReadError::OutOfRange { .. }) => Err(Code::OffsetNotAvailable),
+            found => found.map_err(|error| read_error_code(&error)),
+        };
+        match at {
+            EARLIEST => here.known_start().map(position).map_err(|error| read_error_code(&error)),
+            EARLIEST_LOCAL => {
+                let local = here.tiering().map_or(Offset(0), |tiering| tiering.local_start);
+                Ok(position(here.start_offset().max(local)))
+            }
+            LATEST_TIERED => latest_tiered(&here).map_err(|rejection| read_error_code(&rejection)),
+            LATEST => Ok(position(end)),
+            MAX_TIMESTAMP => seen(find_max_timestamp(&here).await),
+            time @ 0.. => seen(first_at_or_after(&here, Timestamp(time)).await),
+            _ => Err(Code::UnsupportedVersion),
+        }
+    };
+    let found = tokio::time::timeout(time, found).await;
+    found.unwrap_or(Err(Code::OffsetNotAvailable))
 }
 
 /// Returns the last offset known to be in the object store, or `NONE` if the store has no record of the partition.

@@ -1,7 +1,7 @@
 //! `DescribeProducers`: the producers that a partition remembers, and where their open transactions begin.
 
 use super::errors::{Code, read_error_code};
-use super::leader::{NO_EPOCH, confirmed_end};
+use super::leader::NO_EPOCH;
 use super::session::KafkaSession;
 use duramen_api::partition::PartitionApi;
 use duramen_api::producers::ProducerState;
@@ -18,16 +18,23 @@ pub async fn describe(
     session: &mut KafkaSession,
     request: DescribeProducersRequest,
 ) -> DescribeProducersResponse {
+    let named = request.topics.iter().flat_map(|topic| {
+        topic.partition_indexes.iter().map(|index| (topic.name.as_str(), *index, NO_EPOCH))
+    });
+    let named = named.collect();
+    let mut leaders = session.confirmed_leaders(named).await.into_iter();
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut listed = 0;
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
-        for index in topic.partition_indexes {
-            let found = if listed < PRODUCERS_MAX {
-                session.producers_of(&topic.name, index).await
-            } else {
-                // The response is full. Return a retriable error, so that the client requests this partition again.
-                Err(Code::NotLeaderOrFollower)
+        for (index, leader) in topic.partition_indexes.into_iter().zip(&mut leaders) {
+            let found = match leader {
+                Ok(leader) if listed < PRODUCERS_MAX => {
+                    leader.replica.producers().await.map_err(|error| read_error_code(&error))
+                }
+                // If the response is full, a retriable error makes the client request this partition again.
+                Ok(_) | Err(Code::OffsetNotAvailable) => Err(Code::NotLeaderOrFollower),
+                Err(code) => Err(code),
             };
             let response = PartitionResponse::default().with_partition_index(index);
             partitions.push(match found {
@@ -43,15 +50,6 @@ pub async fn describe(
         topics.push(TopicResponse::default().with_name(topic.name).with_partitions(partitions));
     }
     DescribeProducersResponse::default().with_topics(topics)
-}
-
-impl KafkaSession {
-    async fn producers_of(&mut self, topic: &str, index: i32) -> Result<Vec<ProducerState>, Code> {
-        let here = self.leader_to_read(topic, index, NO_EPOCH)?;
-        let confirmed = confirmed_end(&here, self.app.limits.request_deadline).await;
-        confirmed.map_err(|_| Code::NotLeaderOrFollower)?;
-        here.producers().await.map_err(|error| read_error_code(&error))
-    }
 }
 
 fn to_kafka(producer: ProducerState) -> response::ProducerState {

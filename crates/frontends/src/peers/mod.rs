@@ -4,6 +4,7 @@
 pub mod connection_pool;
 pub mod forward;
 pub(crate) mod renewal;
+pub mod router;
 
 use crate::peers::connection_pool::PeerConnectionPool;
 use std::time::Duration;

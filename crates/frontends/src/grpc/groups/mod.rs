@@ -10,6 +10,7 @@ use super::{ConnectedClient, GrpcResponseStream, GrpcResult, deadline};
 use crate::groups::{caller_permissions, describe, visible};
 use crate::net::authenticator::CallerAuthorizer;
 use crate::net::drain::GracefulShutdownSignal;
+use crate::peers::router::concurrently;
 use crate::refusal::Refusal;
 use duramen_api::confirm::catch_up_if_unknown;
 use duramen_api::end_offsets::EndOffsetsApi;
@@ -194,22 +195,24 @@ impl GroupsService {
         mut groups: Vec<(ListedGroup, GroupType)>,
         auth: &CallerAuthorizer,
     ) -> Result<Vec<pb::GroupSummary>, Refusal> {
-        let mut shares = BTreeMap::new();
+        let mut lookups = Vec::new();
         for (listed, _) in groups.iter().filter(|(_, kind)| *kind == GroupType::Share) {
-            let found = self.share_group(&listed.group, auth).await;
-            shares.extend(found.map(|found| (listed.group.clone(), found)));
+            lookups.push(async {
+                Some((listed.group.clone(), self.share_group(&listed.group, auth).await.ok()?))
+            });
         }
+        let shares: Vec<_> = concurrently(lookups).collect().await;
+        let shares: BTreeMap<_, _> = shares.into_iter().flatten().collect();
         // A share group that could not be described stays in the list, without its lag.
         groups.retain(|(listed, _)| !shares.contains_key(&listed.group));
         let shares = shares.into_iter().collect();
         let shares = self.share_descriptions(shares).await.into_iter().map(share::summary);
-        let mut described = Vec::new();
-        let mut partitions = Vec::new();
-        for (listed, _) in &groups {
-            let (group, own) = self.find_group(&listed.group, auth).await.unzip();
-            described.push(group);
-            partitions.push(own.unwrap_or_default());
-        }
+        let lookups: Vec<_> =
+            groups.iter().map(|(it, _)| self.find_group(&it.group, auth)).collect();
+        let found: Vec<_> = concurrently(lookups).collect().await;
+        let found = found.into_iter().map(Option::unzip);
+        let (described, mut partitions): (Vec<_>, Vec<_>) =
+            found.map(|(group, own)| (group, own.unwrap_or_default())).unzip();
         auth.check_policy_known()?;
         lag::measure(
             &*self.deps.end_offsets,

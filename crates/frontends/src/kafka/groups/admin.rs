@@ -2,11 +2,13 @@
 
 use super::{GroupClientConnection, OK, client_host, code, result_code};
 use crate::groups::{describe, visible};
+use crate::peers::router::concurrently;
 use duramen_api::groups::assigned::GroupType;
 use duramen_api::groups::{
     DescribedGroup, DescribedMember, GroupError, GroupRequest, ListedGroup, consumer,
 };
 use duramen_model::{Payload, TopicName};
+use futures_util::StreamExt;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::describe_groups_response::{
@@ -56,8 +58,8 @@ pub async fn describe_groups<C: GroupClientConnection>(
     session: &mut C,
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
-    let mut groups = Vec::with_capacity(request.groups.len());
-    for id in request.groups {
+    let session = &*session;
+    let groups = request.groups.into_iter().map(|id| async move {
         let mut group = match describe(session.groups(), &id, session.caller_permissions()).await {
             Ok((mut group, None)) => match hide_topics(session, &mut group) {
                 Ok(()) => to_kafka_group(group),
@@ -71,9 +73,9 @@ pub async fn describe_groups<C: GroupClientConnection>(
         if request.include_authorized_operations && group.error_code == OK {
             group.authorized_operations = session.group_operations(&id);
         }
-        groups.push(group.with_group_id(id));
-    }
-    DescribeGroupsResponse::default().with_groups(groups)
+        group.with_group_id(id)
+    });
+    DescribeGroupsResponse::default().with_groups(concurrently(groups).collect().await)
 }
 
 /// Hides the topics that the client may not consume, by removing them from the members' subscriptions and assignments.
@@ -139,11 +141,10 @@ pub async fn delete_groups<C: GroupClientConnection>(
     session: &mut C,
     request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
-    let mut results = Vec::with_capacity(request.groups_names.len());
-    for id in request.groups_names {
+    let session = &*session;
+    let results = request.groups_names.into_iter().map(|id| async move {
         let code = result_code(&session.send_request(&id, GroupRequest::Delete).await);
-        let result = DeletableGroupResult::default().with_error_code(code);
-        results.push(result.with_group_id(id));
-    }
-    DeleteGroupsResponse::default().with_results(results)
+        DeletableGroupResult::default().with_error_code(code).with_group_id(id)
+    });
+    DeleteGroupsResponse::default().with_results(concurrently(results).collect().await)
 }

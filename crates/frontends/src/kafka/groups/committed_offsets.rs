@@ -2,6 +2,7 @@
 
 use super::consumer_protocol::check_epoch;
 use super::{GroupClientConnection, OK, membership, rejection_code, result_code};
+use crate::peers::router::concurrently;
 use duramen_api::groups::{
     CommitGroupOffsetsRequest, CommittedOffset, GroupError, GroupRequest, GroupResponse,
     POSITION_TEXT_BYTES_MAX, TopicPartition,
@@ -9,6 +10,7 @@ use duramen_api::groups::{
 use duramen_api::transactions::TxnOffsetsRequest;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::TopicName;
+use futures_util::StreamExt;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
 use kafka_protocol::messages::offset_commit_response::{
@@ -157,15 +159,14 @@ pub async fn fetch<C: GroupClientConnection>(
             response_topics!(topics, OffsetFetchResponseTopic, OffsetFetchResponsePartition);
         return response.with_error_code(code).with_topics(topics);
     }
-    let mut groups = Vec::with_capacity(request.groups.len());
-    for group in request.groups {
+    let session = &*session;
+    let groups = request.groups.into_iter().map(|group| async move {
         if let Some(member) = group.member_id.filter(|id| !id.is_empty() && group.member_epoch > 0)
             && let by = membership(group.member_epoch, &member, None)
             && let Err(code) = check_epoch(session, &group.group_id, by).await
         {
             let reply = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
-            groups.push(reply.with_error_code(code.code()));
-            continue;
+            return reply.with_error_code(code.code());
         }
         let topics = group.topics.map(|topics| {
             topics.into_iter().map(|topic| (topic.name, topic.partition_indexes)).collect()
@@ -175,9 +176,9 @@ pub async fn fetch<C: GroupClientConnection>(
         let topics =
             response_topics!(topics, OffsetFetchResponseTopics, OffsetFetchResponsePartitions);
         let reply = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
-        groups.push(reply.with_error_code(code).with_topics(topics));
-    }
-    response.with_groups(groups)
+        reply.with_error_code(code).with_topics(topics)
+    });
+    response.with_groups(concurrently(groups).collect().await)
 }
 
 /// Fetches committed offsets like [`fetch_group`]. If `is_stable` is set, a partition gets a retriable error while an
@@ -186,7 +187,7 @@ pub async fn fetch<C: GroupClientConnection>(
 /// The pending offsets are queried before the committed ones, so that a transaction that ends between the two queries
 /// is not missed.
 async fn fetch_stable<C: GroupClientConnection>(
-    session: &mut C,
+    session: &C,
     group: &str,
     topics: Option<Vec<(Name, Vec<i32>)>>,
     is_stable: bool,
@@ -219,7 +220,7 @@ async fn fetch_stable<C: GroupClientConnection>(
 
 /// Fetches one group's committed offsets for the given topics, or for all topics.
 async fn fetch_group<C: GroupClientConnection>(
-    session: &mut C,
+    session: &C,
     group: &str,
     topics: Option<Vec<(Name, Vec<i32>)>>,
 ) -> (i16, Vec<TopicCommittedOffsets>) {

@@ -3,6 +3,7 @@
 
 use super::{GroupClientConnection, OK, client_host, code, text};
 use crate::kafka::session::{KafkaSession, SharedKafkaFrontendState};
+use crate::peers::router::concurrently;
 use duramen_api::groups::assigned::{
     ConsumerGroup, ConsumerGroupError, ConsumerGroupMemberDetails, ConsumerGroupRequest,
     ConsumerGroupResponse, ConsumerHeartbeat, GroupType, MemberHeartbeatResponse,
@@ -10,6 +11,7 @@ use duramen_api::groups::assigned::{
 };
 use duramen_api::groups::{DescribedGroup, DescribedMember, GroupError, GroupMemberIdentity};
 use duramen_model::{TopicId, TopicName};
+use futures_util::StreamExt;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,
@@ -106,30 +108,29 @@ pub async fn consumer_describe(
     session: &mut KafkaSession,
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
-    let mut groups = Vec::with_capacity(request.group_ids.len());
-    for id in request.group_ids {
-        let failed = |code: Code, reason: String| {
-            let group = describe_response::DescribedGroup::default().with_error_code(code.code());
-            group.with_error_message(Some(reason.into()))
-        };
-        let mut group = match crate::groups::describe(
-            session.groups(),
-            &id,
-            session.caller_permissions(),
-        )
-        .await
-        {
-            Ok((group, Some(details))) => describe_group(session, group, details)
-                .unwrap_or_else(|code| failed(code, code.to_string())),
-            Ok((_, None)) => failed(Code::GroupIdNotFound, "it is a classic group".into()),
-            Err(error) => failed(code(&error), error.to_string()),
-        };
-        if request.include_authorized_operations && group.error_code == OK {
-            group.authorized_operations = session.group_operations(&id);
-        }
-        groups.push(group.with_group_id(id));
-    }
-    ConsumerGroupDescribeResponse::default().with_groups(groups)
+    let session = &*session;
+    let groups =
+        request.group_ids.into_iter().map(|id| async move {
+            let failed = |code: Code, reason: String| {
+                let group =
+                    describe_response::DescribedGroup::default().with_error_code(code.code());
+                group.with_error_message(Some(reason.into()))
+            };
+            let mut group =
+                match crate::groups::describe(session.groups(), &id, session.caller_permissions())
+                    .await
+                {
+                    Ok((group, Some(details))) => describe_group(session, group, details)
+                        .unwrap_or_else(|code| failed(code, code.to_string())),
+                    Ok((_, None)) => failed(Code::GroupIdNotFound, "it is a classic group".into()),
+                    Err(error) => failed(code(&error), error.to_string()),
+                };
+            if request.include_authorized_operations && group.error_code == OK {
+                group.authorized_operations = session.group_operations(&id);
+            }
+            group.with_group_id(id)
+        });
+    ConsumerGroupDescribeResponse::default().with_groups(concurrently(groups).collect().await)
 }
 
 fn describe_group(
@@ -196,7 +197,7 @@ fn describe_member(
 
 /// Checks the epoch of a member of a KIP-848 group. The check always passes for a classic group.
 pub(super) async fn check_epoch<C: GroupClientConnection>(
-    session: &mut C,
+    session: &C,
     group: &str,
     by: GroupMemberIdentity,
 ) -> Result<(), Code> {

@@ -4,12 +4,14 @@ use super::{share_rejection, unexpected};
 use crate::kafka::errors::KafkaError;
 use crate::kafka::groups::{GroupClientConnection, client_host};
 use crate::kafka::session::KafkaSession;
+use crate::peers::router::concurrently;
 use duramen_api::groups::DescribedMember;
 use duramen_api::groups::assigned::{MemberHeartbeatResponse, TopicIdPartitionSet};
 use duramen_api::groups::share::{
     ShareGroup, ShareGroupRequest, ShareGroupResponse, ShareHeartbeat, ShareMember,
 };
 use duramen_model::{TopicId, TopicName};
+use futures_util::StreamExt;
 use kafka_protocol::messages::{
     ShareGroupDescribeRequest, ShareGroupDescribeResponse, ShareGroupHeartbeatRequest,
     ShareGroupHeartbeatResponse, TopicName as Name,
@@ -66,8 +68,8 @@ pub async fn describe(
     session: &mut KafkaSession,
     request: ShareGroupDescribeRequest,
 ) -> ShareGroupDescribeResponse {
-    let mut groups = Vec::with_capacity(request.group_ids.len());
-    for id in request.group_ids {
+    let session = &*session;
+    let groups = request.group_ids.into_iter().map(|id| async move {
         let found =
             session.share_group(&id).await.and_then(|group| session.describe_share_group(group));
         let group = match found {
@@ -79,9 +81,9 @@ pub async fn describe(
                 .with_error_code(code.code())
                 .with_error_message(Some(reason.into())),
         };
-        groups.push(group.with_group_id(id));
-    }
-    ShareGroupDescribeResponse::default().with_groups(groups)
+        group.with_group_id(id)
+    });
+    ShareGroupDescribeResponse::default().with_groups(concurrently(groups).collect().await)
 }
 
 impl KafkaSession {

@@ -5,12 +5,14 @@ use crate::kafka::errors::{Code, KafkaError, code_and_text};
 use crate::kafka::fields::FatalRequestError;
 use crate::kafka::groups::GroupClientConnection;
 use crate::kafka::session::KafkaSession;
+use crate::peers::router::concurrently;
 use duramen_api::groups::TopicPartition;
 use duramen_api::groups::share::{
     ShareGroup, ShareGroupRequest, ShareGroupResponse, SharePartition,
 };
 use duramen_api::lag::gaps;
 use duramen_model::TopicName;
+use futures_util::StreamExt;
 use kafka_protocol::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, DeleteShareGroupOffsetsRequest,
     DeleteShareGroupOffsetsResponse, DescribeShareGroupOffsetsRequest,
@@ -39,9 +41,11 @@ pub async fn describe_offsets(
 ) -> Result<DescribeShareGroupOffsetsResponse, FatalRequestError> {
     let mut groups = Vec::new();
     let mut partition_count = 0;
-    for group in args.groups {
-        let starts =
-            session.share_start_offsets(&group.group_id, session.version >= LAG_SINCE).await;
+    let session = &*session;
+    let mut lookups = concurrently(args.groups.into_iter().map(|group| async move {
+        (session.share_start_offsets(&group.group_id, session.version >= LAG_SINCE).await, group)
+    }));
+    while let Some((starts, group)) = lookups.next().await {
         let (code, reason) = code_and_text(&starts);
         let topics = match (&starts, group.topics) {
             (Ok(_), Some(topics)) => {

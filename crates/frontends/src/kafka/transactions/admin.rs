@@ -3,6 +3,7 @@
 use super::code;
 use crate::kafka::errors::{Code, OK};
 use crate::kafka::session::KafkaSession;
+use crate::peers::router::concurrently;
 use crate::refusal::Refusal;
 use crate::transactions::audit_abort;
 use duramen_api::partition::PartitionApi;
@@ -12,6 +13,7 @@ use duramen_api::transactions::{
     TransactionParticipant, TransactionPhase,
 };
 use duramen_metadata::access::{Action, Named};
+use futures_util::StreamExt;
 use kafka_protocol::messages::describe_transactions_response::{self, TopicData};
 use kafka_protocol::messages::write_txn_markers_request::WritableTxnMarker;
 use kafka_protocol::messages::write_txn_markers_response::{
@@ -23,6 +25,7 @@ use kafka_protocol::messages::{
     list_transactions_response,
 };
 use kafka_protocol::protocol::StrBytes;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// The transaction states that Kafka defines but duramen's coordinator never enters.
 const UNUSED_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
@@ -133,13 +136,20 @@ pub async fn describe_transactions(
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
     let mut states = Vec::with_capacity(request.transactional_ids.len());
-    let mut is_loading = false;
-    for id in request.transactional_ids {
+    let (session, is_loading) = (&*session, &AtomicBool::new(false));
+    let mut lookups = concurrently(request.transactional_ids.into_iter().map(|id| async move {
         // Once one id has found its coordinator still loading, give the remaining ids the same error, so that the
         // request does not wait again for each of them.
         let loading = Code::CoordinatorLoadInProgress;
-        let found = if is_loading { Err(loading) } else { session.describe_transaction(&id).await };
-        is_loading = found.as_ref().err() == Some(&loading);
+        let found = if is_loading.load(Ordering::Relaxed) {
+            Err(loading)
+        } else {
+            session.describe_transaction(&id).await
+        };
+        is_loading.fetch_or(found.as_ref().err() == Some(&loading), Ordering::Relaxed);
+        (id, found)
+    }));
+    while let Some((id, found)) = lookups.next().await {
         let state = describe_transactions_response::TransactionState::default();
         let state = state.with_transactional_id(id);
         states.push(match found {
