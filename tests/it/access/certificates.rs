@@ -134,7 +134,12 @@ fn every_method_judges_its_client_at_a_follower_and_at_a_node_without_a_replica(
     let (name, settings) = ("other".into(), None);
     let other = pb::CreateTopicRequest { name, partitions: 1, replication_factor: 3, settings };
     block_on(admin.create_topic(other)).unwrap();
-    raw::create_group(client(cluster.node(1).rpc_addr(), options(&root)).groups());
+    let position = pb::PartitionPosition { topic: "log".into(), partition: 0, offset: Some(0) };
+    until("a coordinator stores the group", || {
+        let mut groups =
+            cluster.nodes().map(|(_, node)| client(node.rpc_addr(), options(&root)).groups());
+        groups.any(|mut groups| block_on(groups.commit("other", vec![position.clone()])).is_ok())
+    });
     cluster.until_settled();
     let leader = cluster.leader_of("other", 0);
     let find = |has_replica: bool| {

@@ -2,7 +2,7 @@
 
 mod audit;
 mod certificates;
-pub mod cluster;
+mod cluster;
 mod groups;
 mod kafka;
 mod kafka_rules;

@@ -4,8 +4,10 @@ mod resolvers;
 
 use crate::harness::binary::{Binary, EXE, http, run, serve};
 use crate::harness::process::Process;
-use duramen::testing::Subnet;
+use crate::tls::{Pki, options};
 use duramen::testing::{PATIENCE, until};
+use duramen::testing::{Subnet, block_on};
+use duramen_client::wire::pb::duramen::v1 as pb;
 use hickory_proto::op::{Edns, Message, MessageType, Query, ResponseCode};
 use hickory_proto::rr::rdata::{A, SOA};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
@@ -341,14 +343,24 @@ fn a_registered_service_is_found_until_its_time_ends() {
 #[test]
 fn a_node_without_a_replica_of_the_registrations_resolves_services() {
     duramen_sim::simulate(|| {
-        let issuer = crate::access::Issuer::new();
-        let cluster = crate::access::cluster::start_with(&issuer, 8, |settings| {
+        let pki = Pki::new();
+        let root = options(&pki.client("root"));
+        let cluster = duramen::testing::Cluster::start_with(8, move |settings| {
             settings.dns.addr = Some((settings.gossip.addr.ip(), 8600).into());
+            settings.tls.dir = Some(pki.node(settings.node.name.as_ref().unwrap()));
         });
-        let port = cluster.node(1).http_addr().to_string();
-        let body = r#"{"name":"web","address":"10.0.0.7:80","ttl_ms":3600000}"#;
-        until("it is registered", || http(&port, "POST", "/v1/services", body).0 == 200);
-        crate::access::cluster::enforce_everywhere(&issuer, &cluster, "");
+        let register = async |address: SocketAddr| {
+            let client =
+                duramen_client::Client::connect(&address.to_string(), root.clone()).await?;
+            let (name, address) = ("web".into(), "10.0.0.7:80".into());
+            client
+                .admin()
+                .register_service(pb::RegisterServiceRequest { name, address, ttl_ms: 3_600_000 })
+                .await
+        };
+        until("it is registered", || {
+            cluster.nodes().any(|(_, node)| block_on(register(node.rpc_addr())).is_ok())
+        });
         for (_, node) in cluster.nodes() {
             let client = Client(node.settings().dns.addr.unwrap());
             until("it is found", || {

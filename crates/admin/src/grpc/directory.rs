@@ -19,13 +19,10 @@ pub async fn run_if_authorized<T>(
     wait_max: Duration,
     response: impl Future<Output = Result<T, Refusal>>,
 ) -> Result<Response<T>, Status> {
-    // A node without a replica of the registrations lists them for its DNS port, which has no clients to name.
-    if !(auth.is_node() && action == Action::Describe) {
-        let mut permissions = auth.cached_permissions(metadata.contains_key(FORWARDED));
-        permissions
-            .check_for(&on_behalf_of(metadata), action, DIRECTORY_TOPIC)
-            .map_err(Refusal::from)?;
-    }
+    let mut permissions = auth.cached_permissions(metadata.contains_key(FORWARDED));
+    permissions
+        .check_for(&on_behalf_of(metadata), action, DIRECTORY_TOPIC)
+        .map_err(Refusal::from)?;
     let time = deadline::at_most(wait_max, metadata);
     Ok(Response::new(deadline::within(time, response, Refusal::action_deadline).await?))
 }

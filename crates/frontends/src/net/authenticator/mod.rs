@@ -403,11 +403,6 @@ impl CallerAuthorizer {
         Self { signs_in_again: true, ..self }
     }
 
-    /// Returns whether the caller has proved that it is another node.
-    pub fn is_node(&self) -> bool {
-        self.is_node
-    }
-
     /// Returns whether another node makes the request on this client's behalf.
     pub fn is_relayed(&self) -> bool {
         self.is_relayed
