@@ -52,8 +52,8 @@ const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(10);
 const USAGE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The age at which the partitions' usage statistics count as stale and are collected again.
 const USAGE_AGE_MAX: Duration = Duration::from_secs(10);
-/// The time for each partition by which planning is put off if only sizes or lag have changed. They change all the time
-/// under load, and a plan's cost grows with the number of partitions.
+/// The time for each partition by which planning is put off if only sizes or lag have changed, or topics were added.
+/// That happens all the time under load, and a plan's cost grows with the number of partitions.
 const REPLAN_AFTER_PER_PARTITION: Duration = Duration::from_millis(2);
 
 /// Runs the maintenance loop until the actor stops.
@@ -364,8 +364,19 @@ impl EmptyPlan {
                 && self.inputs.doubtful == inputs.doubtful
                 && self.inputs.given_up == inputs.given_up
         };
-        Arc::ptr_eq(&self.catalogue, catalogue)
-            && (is_recent && is_similar() || self.inputs == *inputs)
+        is_recent && is_similar() && self.has_only_new_topics(catalogue)
+            || Arc::ptr_eq(&self.catalogue, catalogue) && self.inputs == *inputs
+    }
+
+    /// Returns whether all that the planner reads is unchanged, except for added topics. Those are placed when they are
+    /// created.
+    fn has_only_new_topics(&self, now: &Catalogue) -> bool {
+        let before = &*self.catalogue;
+        let mut changed = now.topics.changed_since(&before.topics);
+        (now.protocol, &now.nodes, &now.controller)
+            == (before.protocol, &before.nodes, &before.controller)
+            && (&now.overrides, &now.recoveries) == (&before.overrides, &before.recoveries)
+            && changed.all(|name| !before.topics.contains_key(name))
     }
 }
 
@@ -554,6 +565,31 @@ mod tests {
         maintenance.confirmed_term = Some(Term(1));
         maintenance.run_round(Duration::ZERO, &MaintenanceOptions::default()).await;
         assert!(maintenance.last_empty_plan.is_none(), "placement was planned");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_new_topic_puts_planning_off_but_a_changed_one_does_not() {
+        let mut maintenance = maintenance_of_founder();
+        let before = maintenance.control.catalogue();
+        let inputs =
+            maintenance.planner_inputs(&before, Duration::ZERO, &MaintenanceOptions::default());
+        let plan = EmptyPlan {
+            catalogue: Arc::clone(&before),
+            inputs: inputs.clone(),
+            made_at: Duration::ZERO,
+        };
+        let log = before.topics.get("log").unwrap();
+        let with = |name: &str, id: u32| {
+            let mut after = Catalogue::clone(&before);
+            let id = duramen_model::TopicId(id);
+            let topic =
+                duramen_metadata::cluster::Topic { id, replication_factor: 2, ..log.clone() };
+            after.topics.insert(duramen_model::TopicName::new(name).unwrap(), topic);
+            Arc::new(after)
+        };
+        assert!(plan.still_holds(&with("new", 99), &inputs, Duration::ZERO));
+        assert!(!plan.still_holds(&with("new", 99), &inputs, Duration::from_secs(1)));
+        assert!(!plan.still_holds(&with("log", log.id.0), &inputs, Duration::ZERO));
     }
 
     #[tokio::test(start_paused = true)]

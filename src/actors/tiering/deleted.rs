@@ -4,7 +4,7 @@ use super::context::{LONG_REQUEST_TIMEOUT, REQUEST_TIMEOUT, TieringActorDeps, re
 use crate::actors::task::TracedTaskStep;
 use bytes::Bytes;
 use duramen_metadata::cluster::Catalogue;
-use duramen_model::{Clock, Timestamp};
+use duramen_model::{Clock, Timestamp, TopicId};
 use duramen_store::Store;
 use slog::{info, warn};
 use std::time::Duration;
@@ -66,7 +66,7 @@ async fn sweep(
     let mut removed = 0;
     for prefix in request(LONG_REQUEST_TIMEOUT, Box::pin(store.list_prefixes(cluster))).await? {
         let Some(number) = last_number::<u32>(&prefix) else { continue };
-        let is_live = catalogue.topics.values().any(|topic| topic.id.0 == number);
+        let is_live = catalogue.topics.by_id(TopicId(number)).is_some();
         if is_live || number > catalogue.last_topic {
             continue;
         }
@@ -100,7 +100,7 @@ fn last_number<N: std::str::FromStr>(key: &str) -> Option<N> {
 mod tests {
     use super::*;
     use duramen_metadata::cluster::{Topic, TopicSettings};
-    use duramen_model::{TopicId, TopicName};
+    use duramen_model::TopicName;
 
     #[tokio::test]
     async fn only_the_objects_of_a_deleted_topic_go_and_only_after_a_week() {

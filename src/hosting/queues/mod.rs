@@ -286,7 +286,7 @@ fn namespaces_in(catalogue: &Catalogue) -> Vec<Namespace> {
 }
 
 fn namespace_by_number(catalogue: &Catalogue, number: u32) -> Option<Namespace> {
-    catalogue.topics.iter().find(|(_, topic)| topic.id.0 == number).and_then(namespace)
+    catalogue.topics.by_id(TopicId(number)).and_then(namespace)
 }
 
 impl QueueApi for WorkQueueService {

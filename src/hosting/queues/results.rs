@@ -13,7 +13,7 @@ use duramen_api::partition::{PendingAck, ProduceError, SequenceFault};
 use duramen_api::queue::TimeOrderedUniqueId;
 use duramen_frontends::route::{AppendPayload, PartitionRouter, RoutedAppendError};
 use duramen_metadata::cluster::Catalogue;
-use duramen_model::{Clock, Record, TopicName, with_causes};
+use duramen_model::{Clock, Record, TopicId, TopicName, with_causes};
 use duramen_services::host::ServiceHandle;
 use duramen_services::queue::{
     JobResultDeliveryReport, JobResultRejectionCause, OutgoingJobResult, QueueShard,
@@ -317,7 +317,7 @@ impl JobResultAppender {
 }
 
 fn topic_with_id(catalogue: &Catalogue, number: u32) -> Result<TopicName, JobResultAppendError> {
-    match catalogue.topics.iter().find(|(_, topic)| topic.id.0 == number) {
+    match catalogue.topics.by_id(TopicId(number)) {
         Some((name, _)) => Ok(name.clone()),
         // Topic ids are assigned in order and never reused, so a missing id up to `last_topic` has been deleted.
         None if number <= catalogue.last_topic => Err(JobResultAppendError::TopicDeleted),
