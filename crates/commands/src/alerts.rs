@@ -179,8 +179,10 @@ impl ClusterAlerts {
 fn shared_part(alert: &Alert) -> &str {
     match alert.kind.as_str() {
         "node_lost" => "",
-        // The partition's name.
-        "open_transaction" => alert.sentence.split(':').next().unwrap_or_default(),
+        // The partition's name, unless the sentence goes on to count further partitions.
+        "open_transaction" if !alert.sentence.ends_with(" are affected") => {
+            alert.sentence.split(':').next().unwrap_or_default()
+        }
         _ => &alert.sentence,
     }
 }
@@ -250,6 +252,27 @@ mod tests {
         let text = cluster.as_text();
         assert_eq!(text.matches("node_lost").count(), 1, "{text}");
         assert!(text.contains("raised by m1 (node 1, h:1), m2 (node 2, h:2)\n"), "{text}");
+    }
+
+    #[test]
+    fn alerts_about_open_transactions_are_merged_only_if_they_cover_the_same_partition() {
+        let sentences = [
+            "a/0: for 61s",
+            "a/0: for 62s",
+            "b/0: for 9m",
+            "a/0: for 63s; 2 partitions are affected",
+        ];
+        let open = |sentence: &str| Alert {
+            sentence: sentence.into(),
+            ..alert("open_transaction", "warning")
+        };
+        let text = ClusterAlerts { alerts: sentences.map(open).into(), ..ClusterAlerts::default() }
+            .as_text();
+        assert_eq!(
+            sentences.map(|sentence| text.contains(sentence)),
+            [true, false, true, true],
+            "{text}"
+        );
     }
 
     #[test]

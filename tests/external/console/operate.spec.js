@@ -108,8 +108,12 @@ test("paging alerts come first, and nodes have names", async ({ page, nodes }) =
   await page.goto(`${nodes.urls[0]}#/alerts`);
   await expect(page.locator(".finding")).toHaveText([/^page.*at n1.*#a-disk-is-full/, /^warning.*n2 \(node 2\)/]);
   const held = { ...alert, kind: "open_transaction", severity: "warning", subject: "partitions" };
-  alerts.push(...["a/0: for 61 s", "a/0: for 62 s", "b/0: for 70 s"].map((sentence) => ({ ...held, sentence })));
-  await expect(page.locator(".finding", { hasText: "open transaction" })).toHaveText([/a\/0/, /b\/0/]);
+  alerts.push(
+    ...["a/0: for 61 s", "a/0: for 62 s", "b/0: for 70 s", "a/0: for 1 s; 2 partitions are affected"].map(
+      (sentence) => ({ ...held, sentence }),
+    ),
+  );
+  await expect(page.locator(".finding", { hasText: "open transaction" })).toHaveText([/a\/0/, /b\/0/, /2 partitions/]);
   await follow("a-disk-is-full");
   await expect(page.getByRole("heading", { level: 1 })).toHaveText("A disk is full");
   await sees("It is fixed");

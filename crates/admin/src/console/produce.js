@@ -112,7 +112,9 @@ export function produce(topic, stored) {
       if (!unconfirmed.has(typed) && REJECTIONS.some((code) => hasCode(error, code))) throw error;
       unconfirmed.set(typed, request);
       const advice = "Press Append again without changing anything: that cannot store it twice.";
-      throw new Error(`The record may be stored (${error.message}). ${advice}`);
+      throw new Error(
+        `The record may be stored, by this attempt or an earlier one. The node says: ${error.message}. ${advice}`,
+      );
     });
     await stored?.(request.partition);
     return `Stored in ${topic.name}/${request.partition} at offset ${base_offset}`;

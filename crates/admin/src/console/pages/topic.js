@@ -20,6 +20,7 @@ import {
   button,
   card,
   DANGER,
+  empty,
   facts,
   firstOf,
   footnote,
@@ -158,14 +159,20 @@ export function topic() {
       ),
       partitions(cluster, topic, found, status?.nodes),
       compaction(name, [...found.values()]),
-      readers.length + missing.length > 0 &&
+      (readers.length + missing.length > 0 || lacks("admin")) &&
         card(
           "Consumer groups",
-          table("Groups", readers, {
-            Group: ({ group }) => link(group, "group", { group }),
-            "#Lag": ({ lag }) => (lag === undefined ? "unknown" : bar(lag, records ?? lag)),
-          }),
-          lacks("admin") && footnote("Only the groups that you may describe are listed."),
+          table(
+            "Groups",
+            readers,
+            {
+              Group: ({ group }) => link(group, "group", { group }),
+              "#Lag": ({ lag }) => (lag === undefined ? "unknown" : bar(lag, records ?? lag)),
+            },
+            { none: empty(missing.length ? "The groups cannot be listed completely now." : "None that you may see.") },
+          ),
+          lacks("admin") &&
+            footnote("Only the groups that you may describe are listed, and only if you may consume the topic."),
           missing.map(footnote),
         ),
       !!described &&

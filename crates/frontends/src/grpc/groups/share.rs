@@ -110,10 +110,9 @@ fn description(
         },
     );
     let partitions: Vec<_> = partitions.collect();
-    let lag = partitions
-        .iter()
-        .filter_map(|share_partition| share_partition.lag)
-        .reduce(u64::saturating_add);
+    // A partition in which the group has not begun has an end, but no lag.
+    let counted = partitions.iter().filter(|it| it.end.is_none() || it.lag.is_some());
+    let lag = lag_report::total(counted.map(|it| it.lag));
     pb::GroupDescription {
         state: group.state.name().into(),
         group_type: GroupType::Share.name().into(),
