@@ -5339,7 +5339,7 @@ pub struct GroupSummary {
     #[prost(uint32, tag = "4")]
     pub members: u32,
     /// The number of records that the group has yet to read, in the topics that the caller may consume. Not set if the
-    /// group has no committed offsets, or if no partition's end offset is known.
+    /// group has no committed offsets, or if a partition's end offset is unknown.
     #[prost(uint64, optional, tag = "5")]
     pub lag: ::core::option::Option<u64>,
     /// The remaining fields are the same as in GroupDescription.
@@ -5382,11 +5382,11 @@ pub struct GroupDescription {
     /// The partitions that have a committed offset or an assigned member, in the topics that the caller may consume.
     #[prost(message, repeated, tag = "9")]
     pub partitions: ::prost::alloc::vec::Vec<GroupPartition>,
-    /// The sum over the partitions whose lag is known.
+    /// The sum over the partitions with a committed offset. Not set if the lag of one of them is unknown.
     #[prost(uint64, optional, tag = "10")]
     pub lag: ::core::option::Option<u64>,
-    /// The total of the partitions' `unread`, where known. Unlike `lag`, it includes partitions without a committed
-    /// offset.
+    /// The total of the partitions' `unread`, unless one of them is unknown. Unlike `lag`, it includes partitions without
+    /// a committed offset.
     #[prost(uint64, optional, tag = "12")]
     pub unread: ::core::option::Option<u64>,
     /// The age of the oldest unread record, by its timestamp. Not set if nothing is unread, or if no age is known.
