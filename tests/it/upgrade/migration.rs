@@ -33,7 +33,7 @@ fn no_partition_starts_before_the_last_member_and_a_stop_or_kill_meanwhile_loses
         let nodes = start(&[0, 1]);
         nodes.iter().for_each(until_waiting_for_the_third);
         assert_eq!(protocols(&nodes[0]).0, 16);
-        let (status, reason) = nodes[0].http("GET", "/readyz", "");
+        let (status, reason) = nodes[0].http("GET", "/readyz?verbose", "");
         assert!(status == 503 && reason.contains("migrating"), "{status} {reason}");
         let (status, text) = nodes[0].http("GET", "/v1/topics/ticks/records", "");
         assert!(status != 200 && status != 404, "{status} {text}");

@@ -16,8 +16,8 @@ use duramen_frontends::grpc::ConnectedClient;
 use duramen_frontends::net::connections::ConnectionActivityTracker;
 use duramen_metadata::cluster::PROTOCOL;
 use duramen_metadata::cluster::{Catalogue, NodeReport, NodeState, OnBehalf};
-use duramen_model::Offset;
 use duramen_model::{Caller, GroupId, ManualClock, NodeId, ReplicaId, Term};
+use duramen_model::{Offset, PREVIOUS_PROTOCOL};
 use duramen_observe::InvalidRequestLog;
 use parking_lot::Mutex;
 use slog::{Logger, o};
@@ -104,7 +104,7 @@ fn node_self(number: u32) -> NodeReport {
         gossip_addr: String::new(),
         version: "1.0.0".into(),
         protocol_min: 1,
-        protocol_max: 1,
+        protocol_max: PREVIOUS_PROTOCOL,
         labels: BTreeMap::new(),
     }
 }
@@ -162,6 +162,9 @@ impl AdminServiceFixture {
         let live = Arc::new(LiveCluster::default());
         live.leaders.learn(GroupId::LOG, Term(1), Some(ReplicaId::FIRST));
         live.leaders.learn(GroupId::CONTROLLER, Term(1), Some(ReplicaId::FIRST));
+        for node in [2, 3] {
+            live.conditions.learn_status(NodeId(node), Default::default());
+        }
         let acts = Arc::new(LeaderTransferRecorder::default());
         let gate = duramen_metadata::access::Gate::default();
         let missed = Arc::new(UnreachableNodeSet::default());
@@ -223,7 +226,7 @@ async fn an_upgrade_is_finished_when_asked_and_once_all_nodes_run_the_new_versio
         cluster.control.apply(&Command::Register(upgraded)).unwrap();
     }
     let status = cluster.status();
-    assert_eq!((status.protocol, status.protocol_available), (1, PROTOCOL));
+    assert_eq!((status.protocol, status.protocol_available), (PREVIOUS_PROTOCOL, PROTOCOL));
     let done = cluster.service.finish_upgrade(finish()).await.unwrap().into_inner();
     assert_eq!(done.protocol, PROTOCOL);
     assert_eq!(cluster.status().protocol, PROTOCOL);

@@ -163,19 +163,6 @@ fn replicas_of_a_new_partition_begin_together_and_its_founders_never_change() {
 }
 
 #[test]
-fn before_protocol_2_one_replica_begins_and_the_others_join() {
-    let old = NodeReport { protocol_max: 1, ..node_self(1, None) };
-    let mut catalogue = Catalogue::default();
-    catalogue.apply(&Command::Found { cluster_id: "c1".into(), node: old }).unwrap();
-    catalogue.apply(&Command::Register(node_self(2, None))).unwrap();
-    catalogue.apply(&create("orders", 1, 2)).unwrap();
-    let placement = &catalogue.topics[&topic("orders")].partitions[0];
-    let states: Vec<_> = placement.replicas.iter().map(|replica| replica.state).collect();
-    assert_eq!(states, [ReplicaState::Member, ReplicaState::Joining]);
-    assert!(placement.founders.is_empty());
-}
-
-#[test]
 fn old_news_of_a_group_is_ignored() {
     let mut catalogue = founded();
     catalogue.apply(&Command::Register(node_self(2, None))).unwrap();

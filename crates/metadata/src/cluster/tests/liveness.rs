@@ -33,7 +33,9 @@ impl PlannerInputs {
             let reachability = if is_alive { Reachability::Reachable } else { Reachability::Down };
             let is_disk_full = unwritable.contains(id);
             let condition = Arc::new(NodeSelfReportedHealth { is_disk_full, ..Default::default() });
-            let replicas = catalogue.hosted_by(*id).map(|it| (it.group, ReplicaStatus::default()));
+            let empty =
+                ReplicaStatus { bytes: Some(0), state_bytes: Some(0), ..Default::default() };
+            let replicas = catalogue.hosted_by(*id).map(|it| (it.group, empty.clone()));
             let status = Some(Arc::new(NodeStatusReport {
                 capacity_bytes: Some(u64::MAX),
                 connected_peers: liveness.alive.clone(),
