@@ -15,6 +15,7 @@ use duramen_client::{Admin, Bearer, Client, ClientOptions, Target};
 use duramen_frontends::grpc::{Forwarding, METHODS};
 use duramen_guards::tls::{ClientTls, TlsFiles};
 use duramen_model::FIRST_TOPIC;
+use prost::Message;
 use rustls::pki_types::ServerName;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -119,6 +120,21 @@ fn a_certificate_without_rights_gets_nothing_by_any_method_and_one_with_them_doe
     assert_eq!(told("/grpc.health.v1.Health/Check", &canary), None);
 }
 
+/// Returns an empty message, unless the method's message must itself say that a node forwards it.
+fn forwarded_message(path: &str) -> Bytes {
+    let message = match path.strip_prefix("/duramen.v1.Transactions/") {
+        Some("ListTransactions") => {
+            pb::ListTransactionsRequest { coordinator: Some(0), ..Default::default() }
+                .encode_to_vec()
+        }
+        Some(_) => {
+            pb::AbortTransactionRequest { forwarded: true, ..Default::default() }.encode_to_vec()
+        }
+        None => Vec::new(),
+    };
+    message.into()
+}
+
 #[test]
 fn every_method_judges_its_client_at_a_follower_and_at_a_node_without_a_replica() {
     let pki = Rc::new(Pki::new());
@@ -179,7 +195,7 @@ fn every_method_judges_its_client_at_a_follower_and_at_a_node_without_a_replica(
             // A node's certificate opens exactly the methods that the table lets nodes pass on as their own.
             let metadata = [("duramen-forwarded", "1".to_owned())];
             let opened = block_on(async {
-                raw::open(connect(&as_node).await, &path, &metadata, Bytes::new()).await
+                raw::open(connect(&as_node).await, &path, &metadata, forwarded_message(&path)).await
             });
             let is_turned_away =
                 opened.is_err_and(|status| status.message().contains("is a node's"));

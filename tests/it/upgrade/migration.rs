@@ -29,7 +29,7 @@ fn no_partition_starts_before_the_last_member_and_a_stop_or_kill_meanwhile_loses
     let (path, network) = (fixture.path(), GossipAddresses::allocate());
     let store = store(path);
     let start = |numbers| start_members(path, &[("DURAMEN_STORE_URL", &store)], &network, numbers);
-    for signal in ["TERM", "KILL"] {
+    for is_killed in [false, true] {
         let nodes = start(&[0, 1]);
         nodes.iter().for_each(until_waiting_for_the_third);
         assert_eq!(protocols(&nodes[0]).0, 16);
@@ -38,7 +38,11 @@ fn no_partition_starts_before_the_last_member_and_a_stop_or_kill_meanwhile_loses
         let (status, text) = nodes[0].http("GET", "/v1/topics/ticks/records", "");
         assert!(status != 200 && status != 404, "{status} {text}");
         for node in nodes {
-            node.stop(signal);
+            if is_killed {
+                node.kill();
+            } else {
+                assert!(node.stop("TERM").success());
+            }
         }
         assert_eq!(format(&path.join("n0")), "3\n", "the node can still go back");
     }
