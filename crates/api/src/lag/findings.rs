@@ -1,6 +1,7 @@
 //! Diagnoses a consumer group from its current state and its history.
 
 use super::history::{GroupLagHistory, OffsetSampleSeries, REBALANCE_USUAL, REBALANCE_WINDOW};
+use super::progress::partial_count_note;
 use super::rates::{ConsumeAndProduceRates, trend};
 use super::wording::{
     format_partition, format_partitions, join_names, rate, start_consumers_advice, time,
@@ -238,13 +239,14 @@ impl<'a> GroupDiagnosisInput<'a> {
     /// Describes the unread records of these partitions in a sentence.
     fn describe_unread(&self, of: &[&GroupPartitionProgress]) -> String {
         let age = oldest(of.iter().copied(), self.wall).map(time);
-        match (unread(of.iter().copied()), age) {
-            (None, _) => "the number of unread records is unknown".into(),
+        let known: String = match (unread(of.iter().copied()), age) {
+            (None, _) => return "the number of unread records is unknown".into(),
             (Some(1), None) => "1 record is unread".into(),
             (Some(1), Some(age)) => format!("1 record is unread, {age} old"),
             (Some(count), None) => format!("{count} records are unread"),
             (Some(count), Some(age)) => format!("{count} records are unread, the oldest {age} old"),
-        }
+        };
+        known + partial_count_note(self.partitions)
     }
 
     /// Returns whether consumers with manually assigned partitions commit offsets under the group's name.
@@ -317,7 +319,10 @@ impl<'a> GroupDiagnosisInput<'a> {
         let waiting = self.partitions_where(GroupPartitionProgress::has_unread);
         if self.is_read_without_members() {
             let left = self.describe_unread(&self.partitions_where(|_| true));
-            let sentence = format!("it has no members, but its committed offsets advance; {left}");
+            let sentence = format!(
+                "it has no members, but its committed offsets have advanced, through a reset or \
+                 consumers that are not members; {left}"
+            );
             return GroupDiagnosis::new(
                 GroupDiagnosisKind::NoMembers,
                 Severity::Info,

@@ -114,6 +114,14 @@ pub fn unread<'p>(all: impl IntoIterator<Item = &'p GroupPartitionProgress>) -> 
     all.into_iter().filter_map(GroupPartitionProgress::unread).reduce(u64::saturating_add)
 }
 
+/// Returns what must follow a count of a group's records, if the count leaves out partitions whose offsets are unknown.
+pub(super) fn partial_count_note<'p>(
+    all: impl IntoIterator<Item = &'p GroupPartitionProgress>,
+) -> &'static str {
+    let is_partial = all.into_iter().any(|progress| progress.extent.is_none());
+    if is_partial { ", without the partitions that do not respond" } else { "" }
+}
+
 /// Returns the age of the oldest unread record in these partitions, or `None` if no age is known.
 pub fn oldest<'p>(
     all: impl IntoIterator<Item = &'p GroupPartitionProgress>,

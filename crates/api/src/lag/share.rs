@@ -3,6 +3,7 @@
 
 use super::GroupPartitionProgress;
 use super::findings::{GroupDiagnosis, GroupDiagnosisKind, Severity};
+use super::progress::partial_count_note;
 use super::wording::{
     format_partition, format_partitions, join_names, quoted, start_consumers_advice, time,
 };
@@ -117,7 +118,11 @@ impl<'a> ShareGroupDiagnosisInput<'a> {
             let (severity, sentence) = match count {
                 0 => (Severity::Info, "it has no members".into()),
                 _ => {
-                    (Severity::Warning, format!("it has no members; {} to settle", records(count)))
+                    let note = partial_count_note(self.all.iter().map(|(_, measured)| *measured));
+                    (
+                        Severity::Warning,
+                        format!("it has no members; {} to settle{note}", records(count)),
+                    )
                 }
             };
             found.push(

@@ -66,7 +66,8 @@ function noRows(search) {
   if (omissions(search).length) return empty("No match in what could be read. The search is incomplete.");
   if (!isFinished) return empty(`No match so far.${rest && !param("live") ? " Read more to continue." : ""}`);
   if (readers.some(({ start, followed }) => start < followed)) return empty("No record found.");
-  if (readers.some(({ start }) => start > 0)) return empty("No records are left: all have been deleted.");
+  if (readers.some(({ start }) => start > 0))
+    return empty("No records to show: they were deleted, or their transactions were aborted.");
   const partition = query.partition && ` --partition ${query.partition}`;
   return empty("No records yet.", `echo hello | duramen produce ${topic.name}${partition}`);
 }

@@ -29,10 +29,11 @@ impl GroupLagReport {
         history.observe(group, partitions, now);
         let findings = lag::diagnose_group(group, partitions, &history, now, wall);
         let committed = partitions.iter().filter(|it| it.committed().is_some());
+        let unread = total(partitions.iter().map(GroupPartitionProgress::unread));
         Self {
             lag: total(committed.map(GroupPartitionProgress::lag)),
-            unread: total(partitions.iter().map(GroupPartitionProgress::unread)),
-            oldest_unread_ms: lag::oldest(partitions, wall).map(millis),
+            unread,
+            oldest_unread_ms: unread.and(lag::oldest(partitions, wall)).map(millis),
             findings: findings.into_iter().map(diagnosis_to_pb).collect(),
         }
     }

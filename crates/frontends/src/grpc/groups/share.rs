@@ -122,10 +122,7 @@ fn description(
         members: group.members.into_iter().map(member).collect(),
         lag,
         unread: lag,
-        oldest_unread_ms: partitions
-            .iter()
-            .filter_map(|share_partition| share_partition.oldest_unread_ms)
-            .max(),
+        oldest_unread_ms: lag.and(partitions.iter().filter_map(|it| it.oldest_unread_ms).max()),
         partitions,
         findings,
         deliveries_max: Some(terms.deliveries_max.into()),
