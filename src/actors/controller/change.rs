@@ -69,7 +69,7 @@ struct ControllerHandleState {
     connections: OnceLock<Weak<dyn Connections>>,
     /// This node's replica of the controller's Raft group, once it exists.
     replica: watch::Sender<Option<PartitionHandle>>,
-    /// What is not part of the image. The lock is held while an image is published.
+    /// Whether this node has caught up, or was removed. The lock is held while an image is published.
     progress: Mutex<StartupProgress>,
     /// The offset after the last record of the controller's log that was applied to the catalogue.
     applied: watch::Sender<Offset>,

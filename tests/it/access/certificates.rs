@@ -176,15 +176,15 @@ fn every_method_judges_its_client_at_a_follower_and_at_a_node_without_a_replica(
         let connect = |tls| raw::secured(node.rpc_addr(), tls);
         for method in METHODS.iter().filter(|method| !method.name.starts_with("grpc.")) {
             let path = format!("/{}", method.name);
-            let told = refusal(connect(&canary), &path, None, PATIENCE);
+            let denial = refusal(connect(&canary), &path, None, PATIENCE);
             // Only a group's coordinator knows what a client would need for it.
             let is_of_group = path.ends_with("DescribeGroup") || path.ends_with("DeleteGroup");
             if is_of_group {
-                assert!(told.is_some(), "{path}");
+                assert!(denial.is_some(), "{path}");
             } else if OPEN_TO_THE_KNOWN.contains(&&*path) {
                 assert_permitted(connect(&canary), &path, None);
             } else {
-                assert_eq!(told, Some((Code::PermissionDenied, lacking(&path))), "{path}");
+                assert_eq!(denial, Some((Code::PermissionDenied, lacking(&path))), "{path}");
             }
             if raw::is_for_nodes(&path) {
                 continue;

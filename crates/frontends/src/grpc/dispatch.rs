@@ -414,7 +414,8 @@ impl GrpcDispatcher {
     ) -> Result<(), Denied> {
         // A call without a connection comes from this process.
         let Some(client) = &self.client else { return Ok(()) };
-        let (path, needed) = (call.uri().path(), method.access);
+        let path = call.uri().path();
+        let needed = method.access;
         if needed == RequiredAccess::Nothing {
             return Ok(());
         }

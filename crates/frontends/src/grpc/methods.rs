@@ -189,7 +189,8 @@ pub const METHODS: &[Method] = &[
 /// Stands for every unknown method. Only authenticated clients learn that it does not exist.
 const UNKNOWN: Method = row("other", Authenticated);
 const LABEL_COUNT: usize = {
-    let (mut count, mut at) = (0, 0);
+    let mut count = 0;
+    let mut at = 0;
     while at < METHODS.len() {
         count += METHODS[at].label.is_some() as usize;
         at += 1;
@@ -202,7 +203,8 @@ pub static PROTOCOL: Protocol = Protocol {
     name: "grpc",
     methods: &{
         let mut labels = [(UNKNOWN.name, UNKNOWN.name); LABEL_COUNT + 1];
-        let (mut count, mut at) = (0, 0);
+        let mut count = 0;
+        let mut at = 0;
         while at < METHODS.len() {
             if let Some(label) = METHODS[at].label {
                 labels[count] = (label, METHODS[at].name);

@@ -136,7 +136,8 @@ pub async fn describe_transactions(
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
     let mut states = Vec::with_capacity(request.transactional_ids.len());
-    let (session, is_loading) = (&*session, &AtomicBool::new(false));
+    let session = &*session;
+    let is_loading = &AtomicBool::new(false);
     let mut lookups = concurrently(request.transactional_ids.into_iter().map(|id| async move {
         // Once one id has found its coordinator still loading, give the remaining ids the same error, so that the
         // request does not wait again for each of them.
