@@ -1,11 +1,9 @@
-//! Closes new connections to a port whose front end is quarantined, so that clients try another node instead of
+//! Resets new connections to a port whose front end is quarantined, so that clients try another node instead of
 //! waiting. The socket stays bound, because another program could otherwise take the port before the release.
 
 use super::RunningFrontendPorts;
 use crate::tree::task;
-use duramen_frontends::net::bound_socket::BoundSocket;
 use duramen_supervision::{ActorPath, State, Supervisor, TreeHandle};
-use std::io;
 use std::sync::Weak;
 use std::time::Duration;
 
@@ -34,7 +32,7 @@ async fn run(tree: TreeHandle, frontends: ActorPath, ports: RunningFrontendPorts
                 has_quarantined_port = true;
                 for socket in running.bound.iter().filter_map(Weak::upgrade) {
                     // The usual error means that no connection is left. Any other is retried at the next interval.
-                    let _ = close_waiting_connections(&socket);
+                    let _ = socket.reset_waiting_connections(CONNECTIONS_MAX);
                 }
             }
         }
@@ -42,10 +40,4 @@ async fn run(tree: TreeHandle, frontends: ActorPath, ports: RunningFrontendPorts
             let _ = events.recv().await;
         }
     }
-}
-
-fn close_waiting_connections(socket: &BoundSocket) -> io::Result<()> {
-    let listener = socket.try_clone()?;
-    listener.set_nonblocking(true)?;
-    (0..CONNECTIONS_MAX).try_for_each(|_| listener.accept().map(drop))
 }

@@ -320,14 +320,19 @@ fn the_verbose_readiness_probe_lists_a_stalled_disk() {
 }
 
 #[test]
-fn a_quarantined_port_closes_new_connections_until_it_is_released() {
+fn a_quarantined_port_resets_new_connections_until_it_is_released() {
     let node = TestNode::start();
     for (name, address) in [("kafka", node.kafka_addr()), ("http", node.http_addr())] {
         let port = node.path(&format!("frontends/{name}"));
         block_on(node.tree().quarantine(&port, "a test")).unwrap();
-        let mut client = TcpStream::connect(address).unwrap();
-        client.set_read_timeout(Some(PATIENCE)).unwrap();
-        assert_eq!(client.read(&mut [0]).unwrap(), 0, "{name}");
+        // Until it has drained, the front end may still accept a connection itself.
+        node.until("the front end has exited", |node| node.last_exit(port.as_str()).is_some());
+        let read = TcpStream::connect(address).and_then(|mut client| {
+            client.set_read_timeout(Some(PATIENCE))?;
+            client.read(&mut [0])
+        });
+        let read = read.map_err(|error| error.kind());
+        assert_eq!(read, Err(std::io::ErrorKind::ConnectionReset), "{name}");
         block_on(node.tree().release(&port)).unwrap();
     }
     assert_eq!(http(&node.http_addr().to_string(), "GET", "/livez", "").0, 200);

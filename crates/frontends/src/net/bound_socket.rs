@@ -1,5 +1,6 @@
 //! A listening socket that outlives restarts of its front end, so that the node keeps its port.
 
+use super::stream::reset_on_close;
 use parking_lot::Mutex;
 use std::io;
 use std::net::TcpListener;
@@ -21,6 +22,17 @@ impl BoundSocket {
     /// The socket was closed, or the process has too many open files.
     pub fn try_clone(&self) -> io::Result<TcpListener> {
         self.0.lock().as_ref().ok_or_else(|| io::Error::other("the node is stopping"))?.try_clone()
+    }
+
+    /// Resets up to `count_max` connections that wait to be accepted, which tells their clients to try again.
+    ///
+    /// # Errors
+    /// No connection is left, or see [`BoundSocket::try_clone`].
+    pub fn reset_waiting_connections(&self, count_max: usize) -> io::Result<()> {
+        let listener = self.try_clone()?;
+        listener.set_nonblocking(true)?;
+        (0..count_max)
+            .try_for_each(|_| listener.accept().map(|(tcp, _)| reset_on_close(&tcp, true)))
     }
 
     /// Whether [`BoundSocket::close`] was called.

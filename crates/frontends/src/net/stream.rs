@@ -6,6 +6,7 @@ use socket2::SockRef;
 use std::future::poll_fn;
 use std::io::{IoSlice, Result};
 use std::net::Shutdown;
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
@@ -72,7 +73,7 @@ impl Transport {
 
 /// Chooses whether closing the socket resets its connection. franz-go retries after a reset, but takes an orderly close
 /// in place of a connection's first response for a wrong configuration, and fails all its buffered records.
-pub(super) fn reset_on_close(tcp: &TcpStream, is_reset: bool) {
+pub(super) fn reset_on_close(tcp: &impl AsFd, is_reset: bool) {
     // An error means that the client has already disconnected.
     let _ = SockRef::from(tcp).set_linger(is_reset.then_some(Duration::ZERO));
 }
