@@ -153,7 +153,7 @@ impl GroupMetrics {
         // The number of lag histories is limited, so prefer the groups that can become stuck, which are those with
         // members and unread records.
         consumer_groups.sort_by_cached_key(|(name, group, partitions)| {
-            let has_read_all = lag::unread(partitions) == Some(0);
+            let has_read_all = partitions.iter().all(|one| one.unread() == Some(0));
             (!before.alerts.contains_key(name), group.members.is_empty(), has_read_all)
         });
         let mut room = LAG_HISTORIES_MAX;
@@ -236,18 +236,14 @@ impl GroupMetricsSnapshot {
         let topics = partitions
             .chunk_by(|a, b| a.topic_partition.topic == b.topic_partition.topic)
             .filter_map(|same| {
-                let unread = lag::unread(same)?;
-                let is_read = same.iter().all(|one| one.unread() == Some(0));
+                let unread = lag::total(same.iter().map(GroupPartitionProgress::unread))?;
                 Some(GroupTopicLagMetrics {
                     group: group.into(),
                     topic: same[0].topic_partition.topic.clone(),
-                    lag: same
-                        .iter()
-                        .filter_map(GroupPartitionProgress::lag)
-                        .reduce(u64::saturating_add),
+lag: lag::total_lag(same),
                     unread,
                     oldest_unread_age: lag::oldest(same, wall)
-                        .or(is_read.then_some(Duration::ZERO)),
+                        .or((unread == 0).then_some(Duration::ZERO)),
                     deliveries: None,
                 })
             });
@@ -428,6 +424,7 @@ mod tests {
             rebalanced_because: String::new(),
             rebalances_for: None,
             last_exit: None,
+resets: 0,
             members: vec![member],
         }
     }
@@ -493,6 +490,20 @@ mod tests {
         let gathered = gather(&FakeGroupsApi(700), &FakeEndOffsets::default()).await;
         assert_eq!((gathered.series.len(), gathered.states[3]), (SERIES_MAX, 700));
         assert_eq!(gathered.members, 1400);
+    }
+
+    #[test]
+    fn a_topic_has_no_series_while_the_end_of_one_partition_is_unknown() {
+        let progress = |topic, partition, end: Option<u64>| GroupPartitionProgress {
+            committed_offset: Some(5),
+            extent: end.map(|end| PartitionOffsetBounds::from_end_offset(Offset(end))),
+            ..GroupPartitionProgress::new(at(topic, partition))
+        };
+        let all = [progress("a", 0, Some(5)), progress("a", 1, None), progress("b", 0, Some(7))];
+        let mut gathered = GroupMetricsSnapshot::default();
+        gathered.add_series("g", &all, Timestamp(0));
+        let lag: Vec<_> = gathered.series.iter().map(|one| (one.topic.as_str(), one.lag)).collect();
+        assert_eq!(lag, [("b", Some(2))]);
     }
 
     #[tokio::test]

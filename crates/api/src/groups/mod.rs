@@ -228,6 +228,8 @@ pub enum GroupRequest {
     Leave(Vec<LeavingMember>),
     /// Commits offsets. Returns [`GroupResponse::Done`].
     Commit(CommitGroupOffsetsRequest),
+    /// Like `Commit`, but from an operator, so the change does not count as consumption.
+    Reset(CommitGroupOffsetsRequest),
     /// Reads the committed offsets of these partitions, or all of the group's offsets for `None`. Returns
     /// [`GroupResponse::Positions`].
     Fetch(Option<Vec<TopicPartition>>),
@@ -485,6 +487,8 @@ pub struct DescribedGroup {
     pub rebalances_for: Option<Duration>,
     /// How the most recent member to leave the group did so, as far as this coordinator has seen.
     pub last_exit: Option<MemberDepartureReason>,
+    /// How often operators have reset the group's offsets, as far as this coordinator has seen.
+    pub resets: u32,
     pub members: Vec<DescribedMember>,
 }
 

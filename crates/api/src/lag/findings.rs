@@ -255,7 +255,7 @@ impl<'a> GroupDiagnosisInput<'a> {
             self.partitions.iter().filter_map(|progress| self.samples_of(progress));
         self.group.state == GroupState::Empty
             && self.history.rebalances.is_empty()
-            && all_series.any(|series| series.advances(self.now))
+            && all_series.any(|series| series.keeps_advancing(self.now))
     }
 
     fn diagnose_members(&self) -> Vec<GroupDiagnosis> {
@@ -320,8 +320,8 @@ impl<'a> GroupDiagnosisInput<'a> {
         if self.is_read_without_members() {
             let left = self.describe_unread(&self.partitions_where(|_| true));
             let sentence = format!(
-                "it has no members, but its committed offsets have advanced, through a reset or \
-                 consumers that are not members; {left}"
+                "it has no members, but its committed offsets keep advancing, as they do if \
+                 consumers assign their own partitions; {left}"
             );
             return GroupDiagnosis::new(
                 GroupDiagnosisKind::NoMembers,

@@ -28,6 +28,7 @@ pub struct GroupLagHistory {
     /// Whether this group is excluded from sampling because the node coordinates too many groups.
     pub(super) is_skipped: bool,
     generation: Option<i32>,
+    resets: u32,
     /// The recent rebalances. Each entry has the time of a sample that found a new generation, and the number of
     /// generations that had passed since the previous sample.
     pub(super) rebalances: VecDeque<(Duration, u32)>,
@@ -97,6 +98,10 @@ impl GroupLagHistory {
         }
         self.rebalances.retain(|(at, _)| now.saturating_sub(*at) <= REBALANCE_WINDOW);
         let mut before = std::mem::take(&mut self.series_by_partition);
+        // A reset moves offsets although nobody has read the records.
+        if std::mem::replace(&mut self.resets, group.resets) != group.resets {
+            before.clear();
+        }
         // Skip the sample during a long rebalance. The members of a classic group cannot commit while the rebalance is
         // waiting for one of them.
         let is_paused = group.state != GroupState::Stable;
@@ -168,9 +173,10 @@ impl OffsetSampleSeries {
         pairs.filter(|(before, after)| before.committed < after.committed)
     }
 
-    /// Returns whether the committed offset has advanced recently.
-    pub fn advances(&self, now: Duration) -> bool {
-        self.commits().any(|(_, after)| after.at + self.overdue_threshold() > now)
+    /// Returns whether the committed offset has advanced more than once, and recently. A single step may be a reset by
+    /// one of Kafka's tools, whose request does not differ from a consumer's commit.
+    pub fn keeps_advancing(&self, now: Duration) -> bool {
+        self.commits().skip(1).any(|(_, after)| after.at + self.overdue_threshold() > now)
     }
 
     fn has_backlog(&self, then: &OffsetSample) -> bool {

@@ -109,6 +109,16 @@ impl GroupPartitionProgress {
     }
 }
 
+/// Sums the counts of partitions. The sum is unknown if any count is, because the others may well be zero.
+pub fn total(counts: impl IntoIterator<Item = Option<u64>>) -> Option<u64> {
+    counts.into_iter().reduce(|sum, count| Some(sum?.saturating_add(count?))).flatten()
+}
+
+/// Returns the [`total`] lag in those partitions that have a committed offset.
+pub fn total_lag(all: &[GroupPartitionProgress]) -> Option<u64> {
+    total(all.iter().filter(|it| it.committed().is_some()).map(GroupPartitionProgress::lag))
+}
+
 /// Sums the unread records of the partitions whose count is known. Returns `None` if no count is known.
 pub fn unread<'p>(all: impl IntoIterator<Item = &'p GroupPartitionProgress>) -> Option<u64> {
     all.into_iter().filter_map(GroupPartitionProgress::unread).reduce(u64::saturating_add)

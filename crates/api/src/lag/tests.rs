@@ -34,6 +34,7 @@ impl SimulatedGroup {
             rebalanced_because: "m left".into(),
             rebalances_for: None,
             last_exit: None,
+resets: 0,
             members: vec![member],
         };
         let partitions =
@@ -244,6 +245,32 @@ fn a_group_without_members_needs_a_look_unless_its_positions_advance() {
     assert_eq!(world.findings()[0].severity, Severity::Warning);
     world.run(60, 10, 100, 5);
     assert_eq!(world.findings()[0].severity, Severity::Info);
+}
+
+#[test]
+fn a_reset_is_not_consumption() {
+    for (resets, is_counted) in [(4, true), (1, false)] {
+        let mut world = SimulatedGroup::of(&[(Some(0), 900)]);
+        world.group.state = GroupState::Empty;
+        world.partitions[0].member = None;
+        world.idle(60);
+        for reset in 1..=resets {
+            world.partitions[0].committed_offset = Some(100 * reset);
+            world.group.resets += u32::from(is_counted);
+            for _ in 0..12 {
+                let [found] = &world.findings()[..] else { panic!("{:?}", world.findings()) };
+                assert_eq!((found.kind.name(), found.severity), ("no_members", Severity::Warning));
+                assert_eq!(found.partitions, ["t/0"], "the alert of a stuck group must go on");
+                world.idle(1);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_sum_is_unknown_if_any_count_is() {
+    assert_eq!(total([Some(1), Some(2)]), Some(3));
+    assert_eq!(total([Some(0), None]), None);
 }
 
 #[test]

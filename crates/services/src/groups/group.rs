@@ -58,6 +58,8 @@ pub(super) struct ConsumerGroupWithOffsets {
     /// The cause of the last rebalance.
     pub cause: String,
     pub last_exit: Option<MemberDepartureReason>,
+    /// The number of resets since this replica became the coordinator.
+    pub resets: u32,
     /// Whether a newer release wrote one of the group's records. Such a group is left untouched.
     pub is_unreadable: bool,
     /// The monotonic time for which [`ConsumerGroupWithOffsets::tick`] is scheduled.
@@ -333,7 +335,7 @@ impl ConsumerGroupWithOffsets {
     /// Describes the group as of `now` (monotonic).
     pub fn to_description(&self, now: Duration) -> DescribedGroup {
         if let Some(consumers) = &self.consumers {
-            return consumers.to_description(now);
+            return DescribedGroup { resets: self.resets, ..consumers.to_description(now) };
         }
         let members = self.members.iter().map(|(id, member)| DescribedMember {
             member: id.clone(),
@@ -357,6 +359,7 @@ impl ConsumerGroupWithOffsets {
             rebalanced_because: self.cause.clone(),
             rebalances_for: self.rebalancing_since.map(|since| now.saturating_sub(since)),
             last_exit: self.last_exit,
+            resets: self.resets,
             members: members.collect(),
         }
     }

@@ -235,7 +235,7 @@ impl GroupCoordinatorState {
             return step.respond(ticket, response);
         }
         let superseded: BTreeSet<TopicPartition> = match &request {
-            GroupRequest::Commit(commit) if self.pending.has(id) => {
+            GroupRequest::Commit(commit) | GroupRequest::Reset(commit) if self.pending.has(id) => {
                 commit.offsets.iter().map(|(at, _)| at.clone()).collect()
             }
             _ => BTreeSet::new(),
@@ -334,6 +334,9 @@ fn dispatch_group_request(
         GroupRequest::Heartbeat(by) => group.heartbeat(&by, step),
         GroupRequest::Leave(members) => Ok(group.remove_members(members, step)),
         GroupRequest::Commit(commit) => group.commit(commit, step),
+        GroupRequest::Reset(commit) => {
+            group.commit(commit, step).inspect(|_| group.resets = group.resets.wrapping_add(1))
+        }
         GroupRequest::Fetch(partitions) => Ok(group.fetch(partitions)),
         GroupRequest::Describe if group.has_no_state() => Err(GroupError::UnknownGroup),
         GroupRequest::Describe => {

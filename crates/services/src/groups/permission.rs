@@ -41,7 +41,7 @@ impl ConsumerGroupWithOffsets {
             GroupRequest::Heartbeat(by) => {
                 self.check_members(self.members.get(&by.member), client)?
             }
-            GroupRequest::Commit(commit) => {
+            GroupRequest::Commit(commit) | GroupRequest::Reset(commit) => {
                 check_consume_all(commit.offsets.iter().map(|(at, _)| &at.topic), client)?;
                 let member = commit.by.as_ref().and_then(|by| self.members.get(&by.member));
                 self.check_members(member, client)?;

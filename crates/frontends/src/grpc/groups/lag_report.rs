@@ -28,20 +28,14 @@ impl GroupLagReport {
         let (now, wall) = histories.now();
         history.observe(group, partitions, now);
         let findings = lag::diagnose_group(group, partitions, &history, now, wall);
-        let committed = partitions.iter().filter(|it| it.committed().is_some());
-        let unread = total(partitions.iter().map(GroupPartitionProgress::unread));
+        let unread = lag::total(partitions.iter().map(GroupPartitionProgress::unread));
         Self {
-            lag: total(committed.map(GroupPartitionProgress::lag)),
+            lag: lag::total_lag(partitions),
             unread,
             oldest_unread_ms: unread.and(lag::oldest(partitions, wall)).map(millis),
             findings: findings.into_iter().map(diagnosis_to_pb).collect(),
         }
     }
-}
-
-/// Sums the counts of partitions. The sum is unknown if any count is, because the others may well be zero.
-pub fn total(counts: impl Iterator<Item = Option<u64>>) -> Option<u64> {
-    counts.reduce(|sum, count| Some(sum?.saturating_add(count?))).flatten()
 }
 
 /// Takes the offsets from `progress`, and the counts from `gapless`, its copy with [closed gaps](lag::gaps).
@@ -73,15 +67,4 @@ pub fn diagnosis_to_pb(finding: GroupDiagnosis) -> pb::GroupFinding {
 
 pub fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::total;
-
-    #[test]
-    fn a_total_is_unknown_if_one_partition_is() {
-        assert_eq!(total([Some(1), Some(2)].into_iter()), Some(3));
-        assert_eq!(total([Some(0), None].into_iter()), None);
-    }
 }

@@ -329,7 +329,7 @@ impl pb::groups_server::Groups for GroupsService {
             offsets.push(self.validate_offset(entry)?);
         }
         let commit =
-            GroupRequest::Commit(CommitGroupOffsetsRequest { by: None, offsets: offsets.clone() });
+            GroupRequest::Reset(CommitGroupOffsetsRequest { by: None, offsets: offsets.clone() });
         let committing = async {
             if share {
                 return self.set_start_offsets(&group, offsets, &auth).await;

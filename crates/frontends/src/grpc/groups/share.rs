@@ -112,7 +112,7 @@ fn description(
     let partitions: Vec<_> = partitions.collect();
     // A partition in which the group has not begun has an end, but no lag.
     let counted = partitions.iter().filter(|it| it.end.is_none() || it.lag.is_some());
-    let lag = lag_report::total(counted.map(|it| it.lag));
+    let lag = lag::total(counted.map(|it| it.lag));
     pb::GroupDescription {
         state: group.state.name().into(),
         group_type: GroupType::Share.name().into(),

@@ -66,6 +66,7 @@ impl ConsumerGroupState {
             rebalanced_because: self.cause.0.clone(),
             rebalances_for: is_moving.then(|| now.saturating_sub(self.cause.1)),
             last_exit: self.last_exit,
+            resets: 0,
             members: members.collect(),
         }
     }

@@ -44,7 +44,7 @@ impl ConsumerGroupState {
         let list = &*self.topic_list;
         match request {
             GroupRequest::Leave(_) => check_members(self.members.values(), client, list),
-            GroupRequest::Commit(commit) => {
+            GroupRequest::Commit(commit) | GroupRequest::Reset(commit) => {
                 let member = commit.by.as_ref().and_then(|by| self.members.get(&by.member));
                 check_members(member, client, list)
             }

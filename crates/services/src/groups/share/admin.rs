@@ -63,6 +63,7 @@ impl ShareGroupState {
             rebalanced_because: String::new(),
             rebalances_for: None,
             last_exit: self.last_exit,
+            resets: 0,
             members: members.collect(),
         };
         let details = |member: &ShareMemberState| {

@@ -53,6 +53,17 @@ fn positions_are_those_last_committed_and_may_go_back() {
 }
 
 #[test]
+fn only_resets_that_succeed_are_counted() {
+    let mut world = GroupHarness::new(1);
+    let GroupRequest::Commit(offsets) = commit(None, "t", 7) else { panic!() };
+    world.ask(GroupRequest::Commit(offsets.clone())).unwrap();
+    world.ask(GroupRequest::Reset(offsets.clone())).unwrap();
+    world.joined(client("a"));
+    assert_eq!(world.ask(GroupRequest::Reset(offsets)), Err(GroupError::UnknownMember));
+    assert_eq!(world.described().resets, 1);
+}
+
+#[test]
 fn while_a_group_has_members_only_they_commit() {
     let mut world = GroupHarness::new(1);
     let place = world.joined(client("a"));
