@@ -9,7 +9,7 @@ use crate::clustering::advertise::is_loopback;
 use crate::diagnosis::explain::{
     ClusterStateSeenByNode, EarlyWarningInputs, Explanation, MemoryPoolUsage,
     NodeDiagnosticSnapshot, PartitionFacts, PortConnectionUsage, RemotePartitionInfo, Subject,
-    ThrottledClientInfo, explain, symptoms,
+    ThrottledClientInfo, explain, problems,
 };
 use crate::hosting::groups::metrics::GroupMetrics;
 use crate::hosting::queues::failures::JobResultAppendFailures;
@@ -17,6 +17,7 @@ use crate::integrity::IntegrityChecker;
 use crate::log::journal::LogKey;
 use crate::metrics::space::DiskSpaceMonitor;
 use crate::metrics::throughput::AppendThroughputCounter;
+use crate::partition::rollback::RollbackFlag;
 use crate::ports::{RunningFrontendPort, RunningFrontendPorts};
 use crate::replicas::LocalReplicaRegistry;
 use crate::replicas::group_health::{RaftGroupHealth, name_of};
@@ -32,7 +33,7 @@ use duramen_frontends::net::quota::{ClientQuotaEnforcer, ClientQuotaIdentity, Th
 use duramen_metadata::cluster::{Catalogue, INTERNAL, NodeState};
 use duramen_model::GroupId;
 use duramen_model::memory::MemoryBudget;
-use duramen_observe::alerts::Symptom;
+use duramen_observe::problem::Problem;
 use duramen_observe::{Hub, InvalidRequestLog};
 use duramen_ops::logger::{LevelSpec, LogControl};
 use duramen_ops::settings::Settings;
@@ -78,6 +79,7 @@ pub(crate) struct NodeDiagnosticsCollector {
     pub settings: Arc<Settings>,
     pub ports: RunningFrontendPorts,
     pub shards: ShardThreadsView,
+    pub rollback: Arc<RollbackFlag>,
     pub io_pool: Arc<IoPool>,
     pub memory: MemoryBudget,
     pub quotas: ClientQuotaEnforcer,
@@ -136,7 +138,7 @@ impl NodeDiagnosticsCollector {
             let is_here = self.partitions.local(name.as_str(), number).is_some();
             (!is_here).then(|| RemotePartitionInfo {
                 name: format!("{name}/{number}"),
-                leader: view.leader(group).0,
+                leader: view.leader(group).node,
                 lacks_majority: snapshot.reachable_minority(placement.voters()).is_some(),
                 nodes: placement.replicas.iter().map(|replica| replica.id.node()).collect(),
             })
@@ -154,6 +156,7 @@ impl NodeDiagnosticsCollector {
             is_removed: state == Some(NodeState::Removed),
             memory: MemoryPoolUsage::of_all(&self.memory),
             is_disk_stalled: view.live.conditions.is_own_disk_stalled(),
+            is_rolled_back: self.rollback.is_set(),
             is_on_probation: view.live.conditions.own().is_on_probation,
             leaving: leaves.map(|me| describe_handover(&catalogue, me)),
             policy_problem: view.gate.rejects_all(),
@@ -212,9 +215,9 @@ fn missing_listeners(catalogue: &Catalogue) -> BTreeMap<String, Vec<String>> {
 impl NodeDiagnosticsCollector {
     /// Returns the problems that `cluster health` currently reports, followed by the more detailed ones that
     /// `explain node` reports.
-    pub fn symptoms(&self) -> Vec<Symptom> {
+    pub fn problems(&self) -> Vec<Problem> {
         let view = &self.groups.view;
-        [view.troubles(&view.control.catalogue()), symptoms(&self.facts())].concat()
+        [view.problems(&view.control.catalogue()), problems(&self.facts())].concat()
     }
 
     fn early_warning_inputs(&self) -> EarlyWarningInputs {

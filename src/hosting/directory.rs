@@ -2,7 +2,6 @@
 //! which most nodes have a replica.
 
 use super::hosts::{CreateServiceTopicError, PerPartitionServiceActors, ServiceActorPlacement};
-use super::leader_wait::LeaderChangeWaiter;
 use crate::replicas::topics::NodeTopicService;
 use crate::tree::task;
 use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
@@ -11,6 +10,7 @@ use duramen_api::directory::{
     ServiceDirectoryError, ServiceDiscoveryRequest,
 };
 use duramen_api::topics::TopicsApi;
+use duramen_frontends::peers::router::{Attempt, Route, at_leader};
 use duramen_model::{Clock, GroupId, TopicId, TopicName};
 use duramen_services::directory::{ServiceDirectoryState, ServiceRegistrationTable};
 use duramen_supervision::Supervisor;
@@ -97,23 +97,21 @@ impl ServiceDirectoryHandle {
                 }
             }
         }
-        let mut wait = LeaderChangeWaiter::new(&self.topics);
-        loop {
-            let leader = self.topics.leader(DIRECTORY_TOPIC, PARTITION);
-            let me = self.topics.control().node();
-            if let Some(leader) = leader.filter(|leader| Some(leader.node) != me) {
+        let group = || self.topic().map(|topic| GroupId::partition_of(topic, PARTITION));
+        let request = &request;
+        let attempt = |route| async move {
+            if let Route::Remote(leader) = route {
                 let name = self.topics.name_of(leader.node);
-                return Err(ServiceDirectoryError::Elsewhere(leader, name));
+                return Attempt::Done(Err(ServiceDirectoryError::Elsewhere(leader, name)));
             }
-            let host = self.topic().and_then(|topic| self.hosts.get(topic, PARTITION));
-            if let Some(host) = host
+            if let Some(host) = self.topic().and_then(|topic| self.hosts.get(topic, PARTITION))
                 && let Ok(response) = host.request(request.clone()).await
             {
-                return response;
+                return Attempt::Done(response);
             }
-            let group = self.topic().map(|topic| GroupId::partition_of(topic, PARTITION));
-            wait.next_attempt(group).await;
-        }
+            Attempt::Retry(Err(ServiceDirectoryError::Busy))
+        };
+        at_leader(&self.topics.groups.view, group, REQUEST_TIMEOUT, attempt).await
     }
 }
 

@@ -8,7 +8,6 @@
 pub(crate) mod directory;
 pub(crate) mod groups;
 pub(crate) mod hosts;
-pub(crate) mod leader_wait;
 mod memory;
 pub(crate) mod queues;
 pub(crate) mod schemas;

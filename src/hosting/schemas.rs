@@ -8,9 +8,8 @@ use duramen_api::control::ControlError;
 use duramen_api::schemas::{
     RegistryEdit, RegistryState, RegistryUnavailableError, SERVICE, SchemasApi, SchemasFuture,
 };
-use duramen_api::topics::TopicsApi;
 use duramen_model::{GroupId, TERM_STEP, TopicId, TopicName};
-use duramen_services::host::{ServiceHandle, ServiceUnavailable};
+use duramen_services::host::ServiceHandle;
 use duramen_services::schemas::{SchemaStoreRequest, SchemaStoreResponse, SchemaStoreService};
 use duramen_supervision::Supervisor;
 use std::fmt;
@@ -52,23 +51,16 @@ impl SchemaRegistryHandle {
         Self { topics, hosts }
     }
 
-    fn topic(&self) -> Option<(TopicName, TopicId)> {
+    fn topic(&self) -> Option<TopicId> {
         let catalogue = self.topics.control().catalogue();
-        self.hosts.topics_in(&catalogue).next().map(|(name, topic)| (name.clone(), topic.id))
+        self.hosts.topics_in(&catalogue).next().map(|(_, topic)| topic.id)
     }
 
-    /// Returns a handle to the registry service on this node, or an error if another node leads its partition.
     fn host(
         &self,
-        name: &TopicName,
-        id: TopicId,
+        topic: TopicId,
     ) -> Result<ServiceHandle<SchemaStoreService>, RegistryUnavailableError> {
-        let leader = self.topics.leader(name.as_str(), PARTITION);
-        let me = self.topics.control().node();
-        match leader.filter(|leader| Some(leader.node) != me) {
-            Some(leader) => Err(RegistryUnavailableError::Elsewhere(leader)),
-            None => self.hosts.get(id, PARTITION).ok_or(RegistryUnavailableError::NoLeader),
-        }
+        self.hosts.get(topic, PARTITION).ok_or(RegistryUnavailableError::NoLeader)
     }
 
     async fn snapshot(self) -> Result<Arc<RegistryState>, RegistryUnavailableError> {
@@ -78,11 +70,9 @@ impl SchemaRegistryHandle {
                 .await
                 .map_err(|_| RegistryUnavailableError::NoLeader)?;
         }
-        let Some((name, id)) = self.topic() else { return Ok(Arc::default()) };
-        match self.host(&name, id)?.request(SchemaStoreRequest::Read).await {
-            Ok(SchemaStoreResponse::Snapshot(registry)) => Ok(registry),
-            _ => Err(RegistryUnavailableError::NoLeader),
-        }
+        let Some(topic) = self.topic() else { return Ok(Arc::default()) };
+        let read = self.host(topic)?.call(SchemaStoreRequest::Read).await;
+        read.map_err(|_| RegistryUnavailableError::NoLeader)
     }
 
     async fn store(
@@ -90,19 +80,15 @@ impl SchemaRegistryHandle {
         seen: Arc<RegistryState>,
         edits: Vec<RegistryEdit>,
     ) -> Result<bool, RegistryUnavailableError> {
-        let Some((name, id)) = self.topic() else { return self.create().await.map(|()| false) };
-        match self.host(&name, id)?.request(SchemaStoreRequest::Write(seen, edits)).await {
-            Ok(SchemaStoreResponse::OutOfMemory) => Err(RegistryUnavailableError::NotNow(
+        let Some(topic) = self.topic() else { return self.create().await.map(|()| false) };
+        match self.host(topic)?.request(SchemaStoreRequest::Write(seen, edits)).await? {
+            SchemaStoreResponse::OutOfMemory => Err(RegistryUnavailableError::NotNow(
                 "a replica of the registry has no memory for more schemas: delete some with \
                  `duramen schema delete SUBJECT --permanent`, or give the nodes more memory \
                  (node.memory_bytes)"
                     .into(),
             )),
-            Ok(response) => Ok(matches!(response, SchemaStoreResponse::Written)),
-            Err(ServiceUnavailable::Busy | ServiceUnavailable::NotLeader) => {
-                Err(RegistryUnavailableError::NoLeader)
-            }
-            Err(ServiceUnavailable::Interrupted) => Err(RegistryUnavailableError::Unknown),
+            response => Ok(matches!(response, SchemaStoreResponse::Written)),
         }
     }
 
@@ -144,11 +130,14 @@ impl SchemasApi for SchemaRegistryHandle {
         Box::pin(self.clone().store(seen, edits))
     }
 
+    fn group(&self) -> Option<GroupId> {
+        self.topic().map(|topic| GroupId::partition_of(topic, PARTITION))
+    }
+
     fn restores(&self) -> u64 {
         // A restore raises the controller's term, and a recovery in place raises the registry's term above that.
         let controller_term = self.topics.control().catalogue().controller.term.0;
-        let group = self.topic().map(|(_, id)| GroupId::partition_of(id, PARTITION));
-        let own_term = group.map_or(0, |group| self.topics.groups.view.leader(group).1);
+        let own_term = self.group().map_or(0, |group| self.topics.groups.view.leader(group).term.0);
         controller_term.max(own_term) / TERM_STEP
     }
 }

@@ -5,8 +5,8 @@ use duramen_api::partition::PartitionState;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::{Catalogue, Placement, damaged_label};
 use duramen_model::{GroupId, ReplicaId};
-use duramen_observe::alerts::{AlertSubject, Condition, DAMAGE};
 use duramen_observe::metrics::{Snapshot, catalogue as of};
+use duramen_observe::problem::{Problem, ProblemSubject, Reason};
 use std::collections::BTreeSet;
 
 /// The maximum number of files that the description of a replica's damage names.
@@ -95,16 +95,12 @@ impl IntegrityChecker {
         self.damaged().into_iter().map(facts).collect()
     }
 
-    pub fn conditions(&self) -> Vec<Condition> {
-        let condition =
-            |DamagedReplicaInfo { partition, description: sentence, advice, .. }| Condition {
-                kind: DAMAGE,
-                culprits: AlertSubject::topic_of(&partition).into_iter().collect(),
-                subject: partition,
-                sentence,
-                advice,
-            };
-        self.facts().into_iter().map(condition).collect()
+    pub fn problems(&self) -> Vec<Problem> {
+        let problem = |DamagedReplicaInfo { partition, description, advice, .. }| {
+            Problem::new(Reason::Damaged, ProblemSubject::Partition(partition), description)
+                .advice(advice)
+        };
+        self.facts().into_iter().map(problem).collect()
     }
 
     /// Returns the value for the label that lists this node's damaged replicas, or `None` if there are none.

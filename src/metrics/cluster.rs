@@ -48,7 +48,7 @@ fn read_partitions(
     for (group, name, topic, placement) in catalogue.partitions() {
         moving +=
             u32::from(cluster.overrides().pending_move(catalogue, group, placement).is_some());
-        let (leader, _) = view.leader_with_majority(cluster, group, placement);
+        let leader = view.leader(group).node;
         if leader.is_none() {
             leaderless.add(name.as_str());
         }

@@ -1,7 +1,7 @@
 //! Determines why a partition's Raft group cannot commit. Errors, readiness and `duramen explain` all give this reason.
 
 use super::facts::GroupFacts;
-use duramen_api::observe::Reason;
+use duramen_api::observe::{Explanation, Reason};
 use duramen_api::partition::ReplicaRole;
 use duramen_model::{NodeId, is_majority};
 use duramen_observe::alerts::kinds::NO_MAJORITY;
@@ -11,30 +11,16 @@ use std::time::Duration;
 /// The time after which an election counts as blocked. An election usually takes a second or two.
 const ELECTION_BLOCKED_AFTER: Duration = Duration::from_secs(5);
 
-/// The reason that a Raft group currently cannot commit.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RaftGroupProblem {
-    /// The kind of problem: no majority, no leader, or an election in progress.
-    pub reason: Reason,
-    /// A one-sentence description of the problem.
-    pub sentence: String,
-    /// The time for which the problem has lasted.
-    pub since: Option<Duration>,
-    /// A description of what will happen next.
-    pub next: String,
-    /// The recommended action for the operator.
-    pub advice: String,
-}
-
 /// Explains why a Raft group currently cannot commit. Returns `None` if it can commit, or if the cause lies in the
 /// local replica's state rather than in the group.
 pub fn group_problem(
+    subject: &str,
     role: ReplicaRole,
     leader: Option<NodeId>,
     group: &GroupFacts,
     name_of: &dyn Fn(NodeId) -> String,
     now: Duration,
-) -> Option<RaftGroupProblem> {
+) -> Option<Explanation> {
     if role == ReplicaRole::Starting || group.voters.is_empty() {
         return None;
     }
@@ -60,8 +46,7 @@ pub fn group_problem(
         missing.sort_unstable();
         missing.dedup();
         let names: Vec<_> = missing.iter().map(|(node, _)| name_of(**node)).collect();
-        return Some(RaftGroupProblem {
-            reason: Reason::NoMajority,
+        return Some(Explanation {
             sentence: format!(
                 "it has no majority, so nothing can be stored: of its {all} {} cannot be reached \
                  from here: {}",
@@ -71,12 +56,12 @@ pub fn group_problem(
             since,
             next: "it resumes as soon as a majority is reachable".into(),
             advice: no_majority_advice(),
+            ..Explanation::blank(subject, Reason::NoMajority)
         });
     }
     let lost = leader.map(|leader| format!(" ({} is lost)", name_of(leader))).unwrap_or_default();
     Some(match since {
-        Some(since) if since >= ELECTION_BLOCKED_AFTER => RaftGroupProblem {
-            reason: Reason::NoLeader,
+        Some(since) if since >= ELECTION_BLOCKED_AFTER => Explanation {
             sentence: format!(
                 "it has no leader{lost}, although a majority of its {all} can be reached from here"
             ),
@@ -85,13 +70,13 @@ pub fn group_problem(
             advice: "run the same command against the other nodes, as their replicas may be \
                  quarantined; `duramen cluster status` shows where they are"
                 .into(),
+            ..Explanation::blank(subject, Reason::NoLeader)
         },
-        since => RaftGroupProblem {
-            reason: Reason::Electing,
+        since => Explanation {
             sentence: format!("it has no leader{lost}; its {all} elect one"),
             since,
             next: "there is one within a second or two, and clients try again by themselves".into(),
-            advice: String::new(),
+            ..Explanation::blank(subject, Reason::Electing)
         },
     })
 }

@@ -1,12 +1,12 @@
 //! Computes the node's readiness for health probes. It works even while a shard thread hangs.
 
 use crate::replicas::group_health::RaftGroupHealth;
-use crate::replicas::{LocalReplica, LocalReplicaRegistry};
-use duramen_api::partition::PartitionState;
+use crate::replicas::{LocalReplica, LocalReplicaRegistry, problems};
 use duramen_api::readiness::{ReadinessReporter, SubsystemReadiness, SubsystemStatus};
 use duramen_metadata::cluster::NodeState;
 use duramen_model::GroupId;
-use duramen_supervision::{State, TreeHandle, TreeStatus};
+use duramen_observe::problem::{Problem, ProblemSubject, Reason};
+use duramen_supervision::TreeHandle;
 use futures_util::future::BoxFuture;
 use std::time::Duration;
 
@@ -61,116 +61,86 @@ impl NodeReadiness {
         }
     }
 
-    /// Returns the reason if the node is not a member of its cluster, in which case a load balancer must not send it
-    /// clients.
-    fn non_member_reason(&self) -> Option<&'static str> {
+    /// Returns the problem of a node that is not a member of its cluster. A load balancer must not send it clients.
+    fn membership_problem(&self) -> Option<Problem> {
         let control = &self.groups.view.control;
         if control.image().joining().is_some() {
-            return Some("joining: the node is not a member of a cluster yet");
+            return Some(of_node(Reason::Joining, "the node is not a member of a cluster yet"));
         }
         let is_removed =
             control.catalogue().nodes.get(&control.node()?)?.state == NodeState::Removed;
-        is_removed.then_some("removed: the node can join again only with an empty data directory")
+        let sentence = "the node can join again only with an empty data directory";
+        is_removed.then(|| of_node(Reason::Removed, sentence))
     }
 
-    /// Returns a partition's condition and the reason for it. A leaderless partition accepts no records, but does not
-    /// make its node unready, because no other node could serve it either, and a rolling restart would wait forever.
-    fn of_partition(&self, local: &LocalReplica) -> (SubsystemReadiness, String) {
-        let (state, reason) = local.state();
-        let condition = condition_of(local, state, &reason);
-        if !reason.is_empty() {
-            return (condition, format!("{}: {reason}", state.name()));
-        }
-        match self.groups.problem_of(local) {
-            Some(problem) if condition == SubsystemReadiness::Ready => (
-                SubsystemReadiness::Degraded,
-                format!("{}: {}", problem.reason.code(), problem.sentence),
-            ),
-            _ => (condition, String::new()),
-        }
-    }
-
-    /// Returns the status of the disk if it has stalled. The node stays ready, because it directs clients to other nodes.
-    fn of_disk(&self) -> Option<SubsystemStatus> {
-        self.groups.view.live.conditions.is_own_disk_stalled().then(|| SubsystemStatus {
-            subsystem: "disk".into(),
-            condition: SubsystemReadiness::Degraded,
-            reason:
-                "disk_stalled: a read, write or sync has been pending for cluster.disk_stall_after"
-                    .into(),
-        })
+    /// Returns a partition's status. A leaderless partition accepts no records, but does not make its node unready,
+    /// because no other node could serve it either, and a rolling restart would wait forever.
+    fn of_partition(&self, local: &LocalReplica) -> SubsystemStatus {
+        let subsystem = format!("partitions/{}", local.plan.name());
+        let (condition, reason) = match replica_problem(local) {
+            Some((condition, problem)) => (condition, text(problem.reason, &problem.sentence)),
+            None => match self.groups.problem_of(local) {
+                Some(found) => (SubsystemReadiness::Degraded, text(found.reason, &found.sentence)),
+                None => (SubsystemReadiness::Ready, String::new()),
+            },
+        };
+        SubsystemStatus { subsystem, condition, reason }
     }
 
     /// Returns the status of the controller and its catalogue, or `None` if they are healthy.
     fn of_controller(&self) -> Option<SubsystemStatus> {
+        let condition = self.catalogue_condition();
+        let behind = (condition != SubsystemReadiness::Ready).then(|| {
+            text(Reason::CatalogueBehind, "not all topics and nodes of the cluster are known yet")
+        });
         let led = self.groups.controller.get();
-        let problem = led.and_then(|replica| self.groups.problem(GroupId::CONTROLLER, replica));
-        let problem = problem.map(|known| format!("{}: {}", known.reason.code(), known.sentence));
-        let subsystem = "controller".into();
-        match (self.catalogue_condition(), problem) {
-            (SubsystemReadiness::Ready, None) => None,
-            (SubsystemReadiness::Ready, Some(reason)) => {
-                Some(SubsystemStatus { subsystem, condition: SubsystemReadiness::Degraded, reason })
-            }
-            (condition, problem) => {
-                let behind =
-                    "catalogue_behind: not all topics and nodes of the cluster are known yet";
-                let because = problem.map(|problem| format!("; {problem}")).unwrap_or_default();
-                Some(SubsystemStatus { subsystem, condition, reason: format!("{behind}{because}") })
-            }
-        }
+        let found = led.and_then(|replica| self.groups.problem(GroupId::CONTROLLER, replica));
+        let texts = behind.into_iter().chain(found.map(|it| text(it.reason, &it.sentence)));
+        Some(SubsystemStatus {
+            subsystem: "controller".into(),
+            condition: condition.max(SubsystemReadiness::Degraded),
+            reason: texts.reduce(|first, second| format!("{first}; {second}"))?,
+        })
     }
 }
 
 impl ReadinessReporter for NodeReadiness {
     fn readiness(&self) -> Vec<SubsystemStatus> {
+        use SubsystemReadiness::{Degraded, NotReady};
         let all = self.partitions.all();
-        let mut parts: Vec<SubsystemStatus> = all
-            .into_iter()
-            .map(|(topic, partition, local)| {
-                let (condition, reason) = self.of_partition(&local);
-                let subsystem = format!("partitions/{topic}/{partition}");
-                SubsystemStatus { subsystem, condition, reason }
-            })
-            .collect();
+        let mut parts: Vec<_> = all.iter().map(|(_, _, local)| self.of_partition(local)).collect();
         let worst = self.worst_allowed(parts.iter().map(|part| part.condition));
         for part in &mut parts {
             part.condition = part.condition.min(worst);
         }
         parts.extend(self.of_controller());
-        parts.extend(self.of_disk());
-        parts.extend(self.partitions.is_migrating().then(|| {
-            SubsystemStatus {
-                subsystem: "partitions".into(),
-                condition: SubsystemReadiness::NotReady,
-                reason:
-                    "migrating: the data is from a release before 0.5.0, and is served once all \
-                     members run this version"
-                        .into(),
-            }
-        }));
-        let root = self.tree.status();
-        let partitions = root.path.child("partitions");
-        for part in root.children.iter().filter(|part| part.path != partitions) {
-            collect_quarantined(part, &mut parts);
+        // A node with a stalled disk stays ready, because it directs clients to other nodes.
+        let stall = problems::stalled_disk(&self.groups.view.live);
+        parts.extend(stall.map(|problem| status("disk", Degraded, &problem)));
+        if self.partitions.is_migrating() {
+            let sentence = "the data is from a release before 0.5.0, and is served once all \
+                            members run this version";
+            parts.push(status("partitions", NotReady, &of_node(Reason::Migrating, sentence)));
         }
-        parts.extend(self.non_member_reason().map(|reason| SubsystemStatus {
-            subsystem: "membership".into(),
-            condition: SubsystemReadiness::NotReady,
-            reason: reason.into(),
+        let root = self.tree.status();
+        let others = root.children.iter().filter(|part| part.path.name() != "partitions");
+        parts.extend(others.flat_map(problems::quarantined_in).map(|problem| {
+            let path = problem.subject.to_string();
+            let below_root = path.split_once('/').map_or(&*path, |(_, below)| below);
+            status(below_root, Degraded, &problem)
         }));
+        parts.extend(self.membership_problem().map(|it| status("membership", NotReady, &it)));
         parts
     }
 
     fn is_ready(&self) -> bool {
         let all = self.partitions.all();
         let conditions = all.iter().map(|(_, _, local)| {
-            let (state, reason) = local.state();
-            condition_of(local, state, &reason)
+            replica_problem(local).map_or(SubsystemReadiness::Ready, |(condition, _)| condition)
         });
         self.worst_allowed(conditions) != SubsystemReadiness::NotReady
             && self.catalogue_condition() != SubsystemReadiness::NotReady
-            && self.non_member_reason().is_none()
+            && self.membership_problem().is_none()
     }
 
     fn check_caught_up(&self) -> BoxFuture<'_, Result<(), String>> {
@@ -178,27 +148,28 @@ impl ReadinessReporter for NodeReadiness {
     }
 }
 
-/// Adds the component `part` to `found` if it is quarantined. Otherwise adds its quarantined descendants.
-fn collect_quarantined(part: &TreeStatus, found: &mut Vec<SubsystemStatus>) {
-    let State::Quarantined { reason, .. } = &part.state else {
-        return part.children.iter().for_each(|child| collect_quarantined(child, found));
-    };
-    let path = part.path.as_str();
-    found.push(SubsystemStatus {
-        subsystem: path.split_once('/').map_or(path, |(_, below_root)| below_root).into(),
-        condition: SubsystemReadiness::Degraded,
-        reason: format!("quarantined: {reason}"),
-    });
+fn of_node(reason: Reason, sentence: &str) -> Problem {
+    Problem::new(reason, ProblemSubject::ThisNode, sentence)
 }
 
-fn condition_of(local: &LocalReplica, state: PartitionState, reason: &str) -> SubsystemReadiness {
-    match state {
-        // A log may stay unopened for a long time, and other partitions keep working meanwhile.
-        _ if local.is_unopened() => SubsystemReadiness::Degraded,
-        PartitionState::Serving if reason.is_empty() => SubsystemReadiness::Ready,
-        PartitionState::Serving | PartitionState::Quarantined => SubsystemReadiness::Degraded,
-        PartitionState::Recovering | PartitionState::Restarting | PartitionState::Stopped => {
-            SubsystemReadiness::NotReady
-        }
-    }
+fn text(reason: Reason, sentence: &str) -> String {
+    let separator = if sentence.is_empty() { "" } else { ": " };
+    format!("{}{separator}{sentence}", reason.name())
+}
+
+fn status(subsystem: &str, condition: SubsystemReadiness, problem: &Problem) -> SubsystemStatus {
+    let reason = text(problem.reason, &problem.sentence);
+    SubsystemStatus { subsystem: subsystem.into(), condition, reason }
+}
+
+/// Returns a replica's own problem, and the condition that follows from it.
+fn replica_problem(local: &LocalReplica) -> Option<(SubsystemReadiness, Problem)> {
+    let problem = problems::of_replica(|| local.plan.name(), local.state())?;
+    // A log may stay unopened for a long time, and other partitions keep working meanwhile.
+    let is_degraded =
+        matches!(problem.reason, Reason::DiskFull | Reason::Quarantined) || local.is_unopened();
+    Some((
+        if is_degraded { SubsystemReadiness::Degraded } else { SubsystemReadiness::NotReady },
+        problem,
+    ))
 }

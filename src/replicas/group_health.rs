@@ -4,8 +4,9 @@
 use super::startup_sync::StartupSync;
 use crate::actors::handle::PartitionHandle;
 use crate::partition::facts::GroupFacts;
-use crate::partition::group_problem::{RaftGroupProblem, group_problem};
+use crate::partition::group_problem::group_problem;
 use crate::replicas::LocalReplica;
+use duramen_api::observe::Explanation;
 use duramen_frontends::cluster::ClusterView;
 use duramen_metadata::cluster::{Catalogue, Placement, ReplicaState, controller_group};
 use duramen_model::{Clock, GroupId, NodeId, ReplicaId};
@@ -63,7 +64,7 @@ impl RaftGroupHealth {
     }
 
     /// Returns the reason why a local replica's Raft group cannot store records now, or `None` if it can.
-    pub fn problem(&self, group: GroupId, replica: &PartitionHandle) -> Option<RaftGroupProblem> {
+    pub fn problem(&self, group: GroupId, replica: &PartitionHandle) -> Option<Explanation> {
         let known = replica.published().replica();
         // A group with one voter does not depend on other nodes.
         if known.members.voters.len() + known.members.outgoing.len() < 2 {
@@ -72,11 +73,18 @@ impl RaftGroupHealth {
         let leader = known.leader.map(ReplicaId::node);
         let name_of = |node| name_of(&self.view.control.catalogue(), node);
         let facts = self.facts(group, replica);
-        group_problem(known.role, leader, &facts, &name_of, self.clock.monotonic())
+        group_problem(
+            &group.to_string(),
+            known.role,
+            leader,
+            &facts,
+            &name_of,
+            self.clock.monotonic(),
+        )
     }
 
     /// Like `problem`, but for the Raft group of a replica in the registry.
-    pub fn problem_of(&self, local: &LocalReplica) -> Option<RaftGroupProblem> {
+    pub fn problem_of(&self, local: &LocalReplica) -> Option<Explanation> {
         self.problem(local.plan.group, &local.started()?.handle)
     }
 }

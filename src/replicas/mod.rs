@@ -17,6 +17,7 @@ pub(crate) mod offset_lookup;
 pub(crate) mod partition;
 mod plans;
 pub(crate) mod plugins;
+pub(crate) mod problems;
 mod readers;
 pub(crate) mod reconcile;
 mod reconfigure;

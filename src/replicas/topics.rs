@@ -7,6 +7,7 @@ use duramen_api::compaction::CompactionStatus;
 use duramen_api::conditions::NodeSelfReportedHealth;
 use duramen_api::control::{Answering, ControlApi};
 use duramen_api::keys::KeyValueTopicMetadata;
+use duramen_api::live::Leader;
 use duramen_api::partition::{
     LeaderHint, PartitionApi, PartitionState, PartitionStatus, ReplicaRole,
 };
@@ -57,19 +58,7 @@ impl NodeTopicService {
     }
 
     fn leader_of(&self, group: GroupId) -> Option<LeaderHint> {
-        let (node, term) = self.known_leader(group)?;
-        Some(LeaderHint { node, rpc_addr: self.address_of(node), term })
-    }
-
-    fn known_leader(&self, group: GroupId) -> Option<(NodeId, Term)> {
-        let known = self.groups.view.live.leaders.of(group);
-        let known_here = known.and_then(|known| Some((known.leader?.node(), known.term)));
-        known_here.or_else(|| {
-            let here = self.partitions.of_group(group)?;
-            let published = here.started()?.handle.published();
-            let leads = published.replica().role == ReplicaRole::Leader;
-            leads.then(|| (here.plan.replica_id.node(), published.term()))
-        })
+        self.groups.view.leader_hint(group)
     }
 
     fn locate_remote_partition(
@@ -121,15 +110,15 @@ impl NodeTopicService {
         let overrides = &self.control().catalogue().overrides;
         let partitions = (0u32..).zip(&topic.partitions).map(|(partition, placement)| {
             let group = GroupId::partition_of(topic.id, partition);
-            let known = self.known_leader(group);
+            let Leader { node: leader, term } = self.groups.view.leader(group);
             let mut replicas: Vec<_> = placement.replicas.iter().map(|it| it.id.node()).collect();
             if let Some(pin) = overrides.pin(group) {
                 pin.sort_nodes(&mut replicas);
             }
             PartitionLeaderAndReplicas {
                 partition,
-                leader: known.map(|(node, _)| node),
-                term: known.map_or(Term(0), |(_, term)| term),
+                leader,
+                term: leader.map_or(Term(0), |_| term),
                 replicas,
             }
         });
@@ -270,11 +259,7 @@ impl TopicsApi for NodeTopicService {
     }
 
     fn address_of(&self, node: NodeId) -> String {
-        // Prefer the address that the node announces through gossip, because the one in the catalogue may be older.
-        let view = &self.groups.view;
-        let announced = view.presence.announced_address(node);
-        let listed = || view.control.catalogue().nodes.get(&node).map(|node| node.rpc_addr.clone());
-        announced.or_else(listed).unwrap_or_default()
+        self.groups.view.address_of(node)
     }
 
     fn may_be_stale_for(&self, topic: &str, partition: u32) -> bool {
@@ -296,7 +281,7 @@ impl TopicsApi for NodeTopicService {
     fn awaits_first_leader(&self, topic: &str, partition: u32) -> bool {
         self.group(topic, partition).is_some_and(|group| {
             let known = self.groups.view.live.leaders.of(group);
-            self.known_leader(group).is_none() && known.is_none_or(|known| known.term <= Term(1))
+            known.is_none_or(|known| known.leader.is_none() && known.term <= Term(1))
         })
     }
 
@@ -344,8 +329,8 @@ impl TopicsApi for NodeTopicService {
         // A node without a replica does not see elections. It goes by the time for which the leader has been gone or, if
         // it never heard of a leader, by the voter that has been gone longest.
         let gone_for = |node| self.unreachable_for(node).unwrap_or_default();
-        if let Some((leader, _)) = self.known_leader(group) {
-            return gone_for(leader);
+        if let Some(last) = self.groups.view.live.leaders.of(group).and_then(|known| known.leader) {
+            return gone_for(last.node());
         }
         let catalogue = self.control().catalogue();
         let voters =

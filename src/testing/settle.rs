@@ -114,7 +114,7 @@ fn check_partition(
     topic: &Topic,
     placement: &Placement,
 ) -> Result<(), &'static str> {
-    let leader = node.cluster().leader(group).0.ok_or("no leader is known");
+    let leader = node.cluster().leader(group).node.ok_or("no leader is known");
     if placement.replicas.iter().all(|replica| replica.id.node() != me) {
         return leader.map(drop);
     }

@@ -2,7 +2,6 @@
 //! the leader of that partition is its coordinator. The topic is created when a client first looks up a coordinator.
 
 use crate::hosting::hosts::PerPartitionServiceActors;
-use crate::hosting::leader_wait::LeaderChangeWaiter;
 use crate::log::batch::Marker;
 use crate::replicas::topics::NodeTopicService;
 use crate::transactions::metrics::TransactionMetrics;
@@ -18,8 +17,9 @@ use duramen_api::transactions::{
 };
 use duramen_frontends::peers::RemoteNodeClient;
 use duramen_frontends::peers::connection_pool::PeerConnectionPool;
+use duramen_frontends::peers::router::{Attempt, Route, at_leader};
 use duramen_model::{Chance, Clock, GroupId, NodeId, TopicId, TopicName};
-use duramen_services::host::{ServiceHandle, ServiceUnavailable};
+use duramen_services::host::ServiceHandle;
 use duramen_services::transactions::{
     PARTITIONS, SERVICE, TransactionCoordinatorRequest, TransactionCoordinatorResponse,
     TransactionCoordinatorState,
@@ -31,7 +31,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, RwLock};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 /// The maximum time that a request waits for a coordinator that is being created or elected.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -135,7 +135,7 @@ impl LocalTransactionCoordinators {
 
     /// Returns the leader of a partition, if it is known and reachable.
     pub(super) fn leader(&self, (topic, partition): CoordinatorPartitionKey) -> Option<NodeId> {
-        self.0.topics.groups.view.leader(GroupId::partition_of(topic, partition)).0
+        self.0.topics.groups.view.leader(GroupId::partition_of(topic, partition)).node
     }
 
     pub(super) fn client_for_node(&self, node: NodeId) -> RemoteNodeClient<'_> {
@@ -146,37 +146,31 @@ impl LocalTransactionCoordinators {
         self.0.topics.control().node() == Some(node)
     }
 
-    /// Returns the Raft group of a partition of the internal topic, or `None` if the topic does not exist.
-    fn group(&self, partition: u32) -> Option<GroupId> {
-        self.topic().map(|(_, topic)| GroupId::partition_of(topic, partition))
-    }
-
-    /// Returns the leader of a partition of the internal topic, or `None` if this node leads it.
-    pub(super) fn remote_leader(
+    /// Calls [`at_leader`] for a partition of the internal topic.
+    async fn at_coordinator<T, F: Future<Output = Attempt<T>>>(
         &self,
-        shard: CoordinatorPartitionKey,
-    ) -> Result<Option<NodeId>, TransactionError> {
-        let leader = self.leader(shard).ok_or(TransactionError::Loading)?;
-        Ok(Some(leader).filter(|leader| !self.is_me(*leader)))
+        partition: u32,
+        wait_max: Duration,
+        attempt: impl Fn(Route) -> F,
+    ) -> T {
+        let group = || self.topic().map(|(_, topic)| GroupId::partition_of(topic, partition));
+        at_leader(&self.0.topics.groups.view, group, wait_max, attempt).await
     }
 
-    pub(super) async fn call_host(
+    fn host(
         &self,
         (topic, partition): CoordinatorPartitionKey,
-        request: TransactionCoordinatorRequest,
-    ) -> Result<
-        (ServiceHandle<TransactionCoordinatorState>, TransactionCoordinatorResponse),
-        TransactionError,
-    > {
-        let host = self.0.hosts.get(topic, partition).ok_or(TransactionError::NotCoordinator)?;
-        match host.request(request).await {
-            Ok(TransactionCoordinatorResponse::Refused(error)) => Err(error),
-            Ok(response) => Ok((host, response)),
-            Err(ServiceUnavailable::NotLeader | ServiceUnavailable::Interrupted) => {
-                Err(TransactionError::NotCoordinator)
-            }
-            Err(ServiceUnavailable::Busy) => Err(TransactionError::Loading),
-        }
+    ) -> Result<ServiceHandle<TransactionCoordinatorState>, TransactionError> {
+        self.0.hosts.get(topic, partition).ok_or(TransactionError::NotCoordinator)
+    }
+
+    /// Lists the transactional ids of a coordinator on this node.
+    pub(super) async fn list_locally(
+        &self,
+        shard: CoordinatorPartitionKey,
+        filter: &TransactionFilter,
+    ) -> Result<Vec<TransactionDescription>, TransactionError> {
+        Ok(self.host(shard)?.call(TransactionCoordinatorRequest::List(filter.clone())).await?)
     }
 
     async fn handle_locally(
@@ -192,15 +186,17 @@ impl LocalTransactionCoordinators {
                 TransactionCoordinatorRequest::Id(id.to_owned(), request.clone(), by.clone());
             let is_commit = matches!(request, TransactionRequest::End(end) if end.is_commit);
             let commit_guard = if is_commit { Some(self.0.commit_lock.read().await) } else { None };
-            let response = self.call_host(shard, host_request).await?;
+            let host = self.host(shard)?;
+            let response = host.request(host_request).await?;
             drop(commit_guard);
-            let (host, granted, delivery) = match response {
-                (host, TransactionCoordinatorResponse::Granted(granted, delivery)) => {
-                    (host, Some(granted), delivery)
+            let (granted, delivery) = match response {
+                TransactionCoordinatorResponse::Granted(granted, delivery) => {
+                    (Some(granted), delivery)
                 }
-                (host, TransactionCoordinatorResponse::RetryAfterMarkers(delivery)) => {
-                    (host, None, Some(delivery))
+                TransactionCoordinatorResponse::RetryAfterMarkers(delivery) => {
+                    (None, Some(delivery))
                 }
+                TransactionCoordinatorResponse::Refused(error) => return Err(error),
                 _ => break,
             };
             if let Some(delivery) = delivery {
@@ -216,16 +212,21 @@ impl LocalTransactionCoordinators {
 
     async fn enlist_once(
         &self,
+        route: Route,
         id: &str,
         enlist: AddTxnParticipantsRequest,
         by: TransactionClientIdentity,
     ) -> Result<u32, TransactionError> {
-        match self.remote_leader(self.coordinator_partition_of(id)?)? {
-            Some(node) => self.client_for_node(node).enlist(id.into(), enlist, by).await,
-            None => Ok(self
-                .handle_locally(id, TransactionRequest::Enlist(enlist), by)
-                .await?
-                .transaction_number),
+        match route {
+            Route::Here => {
+                let response =
+                    self.handle_locally(id, TransactionRequest::Enlist(enlist), by).await?;
+                Ok(response.transaction_number)
+            }
+            Route::Remote(leader) => {
+                self.client_for_node(leader.node).enlist(id.into(), enlist, by).await
+            }
+            Route::NoLeader => self.usable_topic().and(Err(TransactionError::Loading)),
         }
     }
 
@@ -238,31 +239,23 @@ impl LocalTransactionCoordinators {
         scope: CoordinatorQueryScope,
     ) -> Result<Vec<TransactionDescription>, TransactionError> {
         let is_needed = filter.id.is_some() || filter.coordinator.is_some();
-        let until = Instant::now() + ELECTION_TIMEOUT;
-        let mut wait = LeaderChangeWaiter::new(&self.0.topics);
-        loop {
-            let listed = match (self.remote_leader(shard), scope) {
-                (Ok(Some(_)), CoordinatorQueryScope::Here) if is_needed => {
-                    return Err(TransactionError::NotCoordinator);
+        let attempt = |route| async move {
+            let listed = match (route, scope) {
+                (Route::Remote(_), CoordinatorQueryScope::Here) if is_needed => {
+                    return Attempt::Done(Err(TransactionError::NotCoordinator));
                 }
-                (Ok(Some(_)), CoordinatorQueryScope::Here) => Ok(Vec::new()),
-                (Ok(Some(node)), CoordinatorQueryScope::Cluster) => {
-                    self.client_for_node(node).list(shard.1, filter).await
+                (Route::Remote(_), CoordinatorQueryScope::Here) => Ok(Vec::new()),
+                (Route::Remote(leader), CoordinatorQueryScope::Cluster) => {
+                    self.client_for_node(leader.node).list(shard.1, filter).await
                 }
-                (Ok(None), _) => match self
-                    .call_host(shard, TransactionCoordinatorRequest::List(filter.clone()))
-                    .await
-                {
-                    Ok((_, TransactionCoordinatorResponse::Listed(listed))) => Ok(listed),
-                    _ => Err(TransactionError::Loading),
-                },
-                (Err(error), _) => Err(error),
+                (Route::Here, _) => {
+                    self.list_locally(shard, filter).await.or(Err(TransactionError::Loading))
+                }
+                (Route::NoLeader, _) => Err(TransactionError::Loading),
             };
-            if listed.is_ok() || Instant::now() >= until {
-                return listed;
-            }
-            wait.next_attempt(self.group(shard.1)).await;
-        }
+            Attempt::retry_if(listed, Result::is_err)
+        };
+        self.at_coordinator(shard.1, ELECTION_TIMEOUT, attempt).await
     }
 
     async fn collect_transactions(
@@ -290,24 +283,26 @@ impl TransactionsApi for LocalTransactionCoordinators {
         let this = self.clone();
         let partition = partition_of(id);
         Box::pin(async move {
-            let until = Instant::now() + ELECTION_TIMEOUT;
-            let mut wait = LeaderChangeWaiter::new(&this.0.topics);
-            loop {
-                match this.usable_topic().map(|topic| this.leader((topic, partition))) {
-                    Ok(Some(node)) => return Ok(node),
-                    // This node would not learn of an election, so the client should try another one.
-                    Ok(None) if this.0.topics.is_isolated() => {
-                        return Err(TransactionError::Loading);
+            let attempt = |route| {
+                std::future::ready(match (route, this.usable_topic()) {
+                    (Route::Remote(leader), _) => Attempt::Done(Ok(leader.node)),
+                    (Route::Here, _) => Attempt::Done(
+                        this.0.topics.control().node().ok_or(TransactionError::Loading),
+                    ),
+                    // An isolated node would not learn of an election, so the client should try another one.
+                    (Route::NoLeader, Ok(_)) => {
+                        Attempt::retry_if(Err(TransactionError::Loading), |_| {
+                            !this.0.topics.is_isolated()
+                        })
                     }
-                    Ok(None) => {}
-                    Err(TransactionError::Loading) => this.0.topic_requested.notify_one(),
-                    Err(never) => return Err(never),
-                }
-                if Instant::now() >= until {
-                    return Err(TransactionError::Loading);
-                }
-                wait.next_attempt(this.group(partition)).await;
-            }
+                    (Route::NoLeader, Err(TransactionError::Loading)) => {
+                        this.0.topic_requested.notify_one();
+                        Attempt::Retry(Err(TransactionError::Loading))
+                    }
+                    (Route::NoLeader, Err(never)) => Attempt::Done(Err(never)),
+                })
+            };
+            this.at_coordinator(partition, ELECTION_TIMEOUT, attempt).await
         })
     }
 
@@ -341,18 +336,16 @@ impl TransactionsApi for LocalTransactionCoordinators {
         Box::pin(async move {
             // If the coordinator has moved, retry at the new one from here. A produce response has no way to redirect
             // the producer to another coordinator.
-            let mut until = None;
-            let mut wait = LeaderChangeWaiter::new(&this.0.topics);
-            loop {
-                match this.enlist_once(&id, enlist.clone(), by.clone()).await {
-                    Err(TransactionError::NotCoordinator | TransactionError::Loading)
-                        if Instant::now()
-                            < *until.get_or_insert(Instant::now() + ELECTION_WAIT_MAX)
-                            && !this.0.topics.is_isolated() => {}
-                    response => return response,
-                }
-                wait.next_attempt(this.group(partition_of(&id))).await;
-            }
+            let attempt = |route| async {
+                let enlisted = this.enlist_once(route, &id, enlist.clone(), by.clone()).await;
+                Attempt::retry_if(enlisted, |enlisted| {
+                    matches!(
+                        enlisted,
+                        Err(TransactionError::NotCoordinator | TransactionError::Loading)
+                    ) && !this.0.topics.is_isolated()
+                })
+            };
+            this.at_coordinator(partition_of(&id), ELECTION_WAIT_MAX, attempt).await
         })
     }
 
@@ -384,9 +377,10 @@ impl TransactionsApi for LocalTransactionCoordinators {
         Box::pin(async move {
             let topic = this.confirmed_topic().await?.ok_or(TransactionError::UnknownId)?;
             let request = TransactionRequest::Abort(number);
-            match this.remote_leader((topic, partition_of(&id)))? {
-                Some(node) if scope == CoordinatorQueryScope::Cluster => {
-                    this.client_for_node(node).abort(id, number).await
+            match this.0.topics.groups.view.route(GroupId::partition_of(topic, partition_of(&id))) {
+                Route::NoLeader => Err(TransactionError::Loading),
+                Route::Remote(leader) if scope == CoordinatorQueryScope::Cluster => {
+                    this.client_for_node(leader.node).abort(id, number).await
                 }
                 _ => this
                     .send_request(&id, request, TransactionClientIdentity::default())

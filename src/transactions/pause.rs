@@ -9,9 +9,7 @@ use duramen_api::transactions::{TransactionDescription, TransactionFilter, Trans
 use duramen_metadata::coverage_point;
 use duramen_model::escape::one_line;
 use duramen_model::{Term, TopicId, TopicName};
-use duramen_services::transactions::{
-    PARTITIONS, TransactionCoordinatorRequest, TransactionCoordinatorResponse,
-};
+use duramen_services::transactions::PARTITIONS;
 use futures_util::future::join_all;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -99,12 +97,8 @@ impl LocalTransactionCoordinators {
         };
         let mut watched: Option<BTreeSet<_>> = None;
         loop {
-            let listed = timeout(
-                PAUSE_MAX,
-                self.call_host(shard, TransactionCoordinatorRequest::List(filter.clone())),
-            )
-            .await;
-            let Ok(Ok((_, TransactionCoordinatorResponse::Listed(mut left)))) = listed else {
+            let Ok(Ok(mut left)) = timeout(PAUSE_MAX, self.list_locally(shard, &filter)).await
+            else {
                 return vec![format!("transaction coordinator {} does not respond", shard.1)];
             };
             let watched = watched.get_or_insert_with(|| left.iter().map(key).collect());
@@ -146,13 +140,8 @@ impl LocalTransactionCoordinators {
             ..TransactionFilter::default()
         };
         loop {
-            match self
-                .call_host((topic, partition), TransactionCoordinatorRequest::List(filter.clone()))
-                .await
-            {
-                Ok((_, TransactionCoordinatorResponse::Listed(listed))) if listed.is_empty() => {
-                    return true;
-                }
+            match self.list_locally((topic, partition), &filter).await {
+                Ok(listed) if listed.is_empty() => return true,
                 Ok(_) => sleep(POLL_INTERVAL).await,
                 Err(_) => return false,
             }

@@ -82,7 +82,7 @@ impl LocalTransactionCoordinators {
     }
 
     pub(super) fn leads(&self, shard: CoordinatorPartitionKey) -> bool {
-        self.remote_leader(shard) == Ok(None)
+        self.leader(shard).is_some_and(|leader| self.is_me(leader))
     }
 
     /// Delivers the markers of transactions that no client request is finishing. These are left over after a

@@ -418,7 +418,7 @@ fn a_mirror_does_not_report_a_controller_without_a_leader() {
     on_a_system(async {
         let node = mirror(directory.path(), &source.rpc_addr().to_string(), "log");
         assert_eq!(offsets_up_to(&node, 1).await, [0]);
-        let problems = node.cluster().troubles(&node.cluster().control.catalogue());
+        let problems = node.cluster().problems(&node.cluster().control.catalogue());
         assert!(!problems.iter().any(|it| it.sentence.contains("controller")), "{problems:?}");
         node.shutdown(GRACE).await;
     });

@@ -11,7 +11,8 @@ use duramen_frontends::dns::{DELAY_MAX, DnsFaultKind, DnsFaultRule, DnsFaults};
 use duramen_model::Clock;
 use duramen_observe::TappedMessage;
 use duramen_observe::alerts::kinds::{Kind, Severity};
-use duramen_observe::alerts::{Alert, Condition, ServiceAlert};
+use duramen_observe::alerts::{Alert, ServiceAlert};
+use duramen_observe::problem::ProblemSubject;
 use hickory_proto::rr::Name;
 use std::time::Duration;
 
@@ -27,12 +28,18 @@ pub fn alerts(observer: &dyn ObserveApi) -> pb::AlertsResponse {
         reaction: alert.reaction,
         ..Default::default()
     };
-    let of_service = |ServiceAlert { condition, since, ended }| {
-        let Condition { kind, subject, sentence, advice, .. } = condition;
-        let kind = kind.into();
-        let since_ms = since.0;
-        let ended_ms = ended.map(|at| at.0);
-        pb::Alert { kind, subject, sentence, advice, since_ms, ended_ms, ..Default::default() }
+    let of_service = |ServiceAlert { kind, problem, since, ended }| pb::Alert {
+        kind: kind.name.into(),
+        subject: problem.subject.to_string(),
+        sentence: problem.sentence,
+        advice: problem.advice,
+        since_ms: since.0,
+        ended_ms: ended.map(|at| at.0),
+        partition: match problem.subject {
+            ProblemSubject::Partitions(mut names) if names.len() == 1 => names.remove(0),
+            _ => String::new(),
+        },
+        ..Default::default()
     };
     let mut alerts: Vec<_> = observer.alerts().into_iter().map(alert).collect();
     alerts.extend(observer.service_alerts().into_iter().map(of_service));

@@ -38,7 +38,6 @@ pub mod queue;
 pub mod readers;
 pub mod readiness;
 mod reads;
-mod reason;
 mod record_faults;
 pub mod replicas;
 pub mod schemas;

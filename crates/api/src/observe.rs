@@ -3,7 +3,7 @@
 pub use super::parts::{
     CurrentMessage, PartKind, PartReport, ShardReport, ShardsReport, TreeReport,
 };
-pub use super::reason::Reason;
+pub use duramen_observe::problem::Reason;
 
 use super::plugins::PluginsApi;
 use duramen_model::Disposition;
@@ -254,8 +254,6 @@ pub struct Explanation {
     pub subject: String,
     /// The machine-readable reason.
     pub reason: Reason,
-    /// The kind of alert that it raises, unless that follows from `reason`.
-    pub alert: Option<&'static duramen_observe::alerts::kinds::Kind>,
     /// One sentence that says what the subject is waiting for.
     pub sentence: String,
     /// The time for which the subject has been in this state.
@@ -266,4 +264,19 @@ pub struct Explanation {
     pub advice: String,
     /// Further diagnoses, most serious first.
     pub also: Vec<Explanation>,
+}
+
+impl Explanation {
+    /// Returns an explanation with empty texts, for the caller to fill in.
+    pub fn blank(subject: &str, reason: Reason) -> Self {
+        Self {
+            subject: subject.to_owned(),
+            reason,
+            sentence: String::new(),
+            since: None,
+            next: String::new(),
+            advice: String::new(),
+            also: Vec::new(),
+        }
+    }
 }

@@ -246,11 +246,13 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     }
 
     /// Returns the newest committed record of each key, which may be a tombstone. The read sees every write
-    /// acknowledged before this call, unless the topic is [`FreshOrStaleTopicMetadata::Stale`].
+    /// acknowledged before this call, unless the topic is [`FreshOrStaleTopicMetadata::Stale`]. Records are read only
+    /// with a permit of `turns`, which bounds the batches that a request for many partitions holds in memory.
     fn read_keys(
         &self,
         _keys: &[Bytes],
         _topic: FreshOrStaleTopicMetadata,
+        _turns: &tokio::sync::Semaphore,
     ) -> impl Future<Output = Result<Vec<Option<(Offset, Record)>>, KeyValueRequestError>> + Send
     {
         std::future::ready(Err(KeyValueRequestError::unsupported()))

@@ -15,6 +15,7 @@ use duramen_model::{Offset, Record, Term, Timestamp};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 use tokio::sync::watch;
 
 /// A partition, as front ends and services hold it. Cheap to clone.
@@ -58,6 +59,7 @@ macro_rules! forward_methods {
                 &'a self,
                 keys: &'a [Bytes],
                 topic: FreshOrStaleTopicMetadata,
+                turns: &'a Semaphore,
             ) -> BoxFuture<'a, KeysResult>;
         }
 
@@ -74,8 +76,9 @@ macro_rules! forward_methods {
                 &'a self,
                 keys: &'a [Bytes],
                 topic: FreshOrStaleTopicMetadata,
+                turns: &'a Semaphore,
             ) -> BoxFuture<'a, KeysResult> {
-                Box::pin(PartitionApi::read_keys(self, keys, topic))
+                Box::pin(PartitionApi::read_keys(self, keys, topic, turns))
             }
         }
 
@@ -89,8 +92,8 @@ macro_rules! forward_methods {
                 DynPartition::$async_name(&*self.0 $(, $async_arg)*).await
             })*
 
-            async fn read_keys(&self, keys: &[Bytes], topic: FreshOrStaleTopicMetadata) -> KeysResult {
-                DynPartition::read_keys(&*self.0, keys, topic).await
+            async fn read_keys(&self, keys: &[Bytes], topic: FreshOrStaleTopicMetadata, turns: &Semaphore) -> KeysResult {
+                DynPartition::read_keys(&*self.0, keys, topic, turns).await
             }
         }
     };

@@ -175,14 +175,11 @@ impl ClusterAlerts {
     }
 }
 
-/// Returns the part of an alert's sentence that is the same at all nodes that raise it about the same thing.
+/// Returns a text that is the same at all nodes that raise an alert about the same thing.
 fn shared_part(alert: &Alert) -> &str {
     match alert.kind.as_str() {
         "node_lost" => "",
-        // The partition's name, unless the sentence goes on to count further partitions.
-        "open_transaction" if !alert.sentence.ends_with(" are affected") => {
-            alert.sentence.split(':').next().unwrap_or_default()
-        }
+        "open_transaction" if !alert.partition.is_empty() => &alert.partition,
         _ => &alert.sentence,
     }
 }
@@ -264,6 +261,7 @@ mod tests {
         ];
         let open = |sentence: &str| Alert {
             sentence: sentence.into(),
+            partition: if sentence == sentences[3] { "" } else { &sentence[..3] }.into(),
             ..alert("open_transaction", "warning")
         };
         let text = ClusterAlerts { alerts: sentences.map(open).into(), ..ClusterAlerts::default() }

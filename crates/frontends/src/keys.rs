@@ -4,6 +4,7 @@
 
 use crate::net::authenticator::CallerAuthorizer;
 use crate::peers::connection_pool::{PeerCallError, PeerConnectionPool, with_topic_id};
+use crate::peers::router::ITEMS_AT_ONCE;
 use crate::refusal::Refusal;
 use crate::route::PartitionRouter;
 use bytes::Bytes;
@@ -30,10 +31,12 @@ use prost::Message;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tonic::Code;
 
-/// The maximum number of partitions that one request reads concurrently.
+/// The maximum number of partitions whose records one request reads at once on this node, or searches anywhere. A
+/// table's other partitions confirm their leaders meanwhile.
 const PARTITIONS_AT_ONCE: usize = 8;
 
 /// The caller, timeout and forwarding details of a request that reads or writes keys.
@@ -132,11 +135,14 @@ impl KeyValueRequestHandler {
             }),
             None => places.extend((0..topic.partitions).map(|partition| (partition, all()))),
         }
+        let turns = &Semaphore::new(PARTITIONS_AT_ONCE);
         let reads = stream::iter(places).map(|(partition, places)| async move {
             let keys = places.iter().map(|place| request.keys[*place].clone()).collect();
-            (self.find_in(by, request, to_read, partition, keys).await, places)
+            (self.find_in(by, request, to_read, partition, keys, turns).await, places)
         });
-        let mut reads = reads.buffered(PARTITIONS_AT_ONCE);
+        let at_once = if topic.is_table { ITEMS_AT_ONCE } else { PARTITIONS_AT_ONCE };
+        // Results that waited for earlier ones would hold memory beyond the limit.
+        let mut reads = reads.buffer_unordered(at_once);
         let mut found = vec![pb::KeyState::default(); request.keys.len()];
         while let Some((states, places)) = reads.next().await {
             places
@@ -170,6 +176,7 @@ impl KeyValueRequestHandler {
         to_read: FreshOrStaleTopicMetadata,
         partition: u32,
         keys: Vec<Bytes>,
+        turns: &Semaphore,
     ) -> Result<Vec<pb::KeyState>, Refusal> {
         let topic = to_read.layout();
         // Prefer the topic id that the forwarding node sent. For a stale read, nothing has checked yet that this node's
@@ -177,7 +184,8 @@ impl KeyValueRequestHandler {
         let id = by.topic_id.unwrap_or(topic.id);
         let found = partition_by_id(&self.route.topics, &args.topic, id, partition)?;
         let (mut refusal, mut others) = match found {
-            LocalOrRemotePartition::Here(here) => match here.read_keys(&keys, to_read).await {
+            LocalOrRemotePartition::Here(here) => match here.read_keys(&keys, to_read, turns).await
+            {
                 Ok(records) => {
                     return Ok(records.into_iter().map(|it| state(topic, partition, it)).collect());
                 }
@@ -377,10 +385,10 @@ fn state(
 }
 
 /// Merges the states that two partitions hold for the same key into `known`. The record with the newer timestamp wins,
-/// even if it is a tombstone. On a tie, `other` wins.
+/// even if it is a tombstone. On a tie, the higher partition wins.
 fn merge(known: &mut pb::KeyState, mut other: pb::KeyState) {
-    let time = |state: &pb::KeyState| state.record.as_ref().map(|record| record.timestamp_ms);
-    if time(&other).is_some() && time(&other) >= time(known) {
+    let rank = |state: &pb::KeyState| Some((state.record.as_ref()?.timestamp_ms, state.partition));
+    if rank(&other) > rank(known) {
         std::mem::swap(known, &mut other);
         known.other_partitions = std::mem::take(&mut other.other_partitions);
     }

@@ -73,7 +73,7 @@ pub fn detailed_reason(field: Option<&str>, message: &str) -> Option<DetailedRea
     }
 }
 
-/// Texts in responses that have no codes yet. The command line and the Python package match on them.
+/// Texts in responses that have no codes in 0.5.0. The command line and the Python package match on them.
 pub mod status {
     /// The text that follows a member's name in the problem that reports the member as unreachable.
     pub const NOT_THERE: &str = " is not there: ";

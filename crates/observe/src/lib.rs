@@ -15,6 +15,7 @@ mod message_log;
 pub mod metrics;
 mod path;
 mod pattern;
+pub mod problem;
 mod recorder;
 mod ring;
 mod scope;

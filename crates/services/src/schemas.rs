@@ -21,7 +21,7 @@ pub enum SchemaStoreRequest {
     Write(Arc<RegistryState>, Vec<RegistryEdit>),
 }
 
-#[derive(Debug)]
+#[derive(Debug, derive_more::TryInto)]
 pub enum SchemaStoreResponse {
     Snapshot(Arc<RegistryState>),
     Written,

@@ -532,8 +532,9 @@ impl PartitionApi for PartitionHandle {
         &self,
         keys: &[Bytes],
         topic: FreshOrStaleTopicMetadata,
+        turns: &tokio::sync::Semaphore,
     ) -> Result<Vec<Option<(Offset, Record)>>, KeyValueRequestError> {
-        self.newest_of(keys, matches!(topic, FreshOrStaleTopicMetadata::Stale(_))).await
+        self.newest_of(keys, matches!(topic, FreshOrStaleTopicMetadata::Stale(_)), turns).await
     }
 
     async fn write_key(

@@ -42,11 +42,11 @@ impl RaftActor {
     }
 
     pub(super) fn reconcile(&mut self) {
-        // Read this before the targets. In the other order, stale targets could be taken for confirmed.
-        let is_confirmed = self
-            .target_confirmation
-            .is_some_and(|request| self.plan.live.target_confirmations.is_confirmed(request));
-        self.run_policy(|policy, view| policy.reconcile(view, is_confirmed));
+        let confirmations = &self.plan.live.target_confirmations;
+        let is_confirmed =
+            self.target_confirmation.is_some_and(|it| confirmations.is_confirmed(it));
+        let confirmed_targets = is_confirmed.then(|| self.plan.targets());
+        self.run_policy(|policy, view| policy.reconcile(view, confirmed_targets));
     }
 
     pub(super) fn carry_out(&mut self, effect: PolicyEffect) {

@@ -3,18 +3,16 @@
 use duramen_metadata::cluster::Catalogue;
 use duramen_metadata::cluster::view::{ClusterSnapshot, StopImpact};
 use duramen_model::{GroupId, Timestamp};
-use duramen_observe::alerts::kinds::{
-    LONG_MAINTENANCE, NO_LEADER, NO_MAJORITY, NODE_LOST, TOO_FEW_REPLICAS,
-};
-use duramen_observe::alerts::{Part, Symptom};
+use duramen_observe::alerts::kinds::{NO_LEADER, NO_MAJORITY, TOO_FEW_REPLICAS};
+use duramen_observe::problem::{Problem, ProblemSubject, Reason};
 use std::collections::BTreeMap;
 
 /// The time after which a maintenance counts as forgotten.
 const MAINTENANCE_HOURS_MAX: u64 = 4;
 
-/// Removes the symptoms that maintenance explains, and adds one for each maintenance that has lasted too long.
-pub(super) fn adjust_symptoms(
-    symptoms: &mut Vec<Symptom>,
+/// Removes the problems that maintenance explains, and adds one for each maintenance that has lasted too long.
+pub(super) fn adjust_problems(
+    problems: &mut Vec<Problem>,
     catalogue: &Catalogue,
     snapshot: &ClusterSnapshot,
     now: Timestamp,
@@ -25,23 +23,29 @@ pub(super) fn adjust_symptoms(
     }
     let impacts = planned_absences(catalogue, snapshot);
     let is_forced = nodes.values().any(|maintenance| maintenance.is_forced);
-    let is_expected = |Symptom { kind, part, .. }: &Symptom| match part {
-        Part::Node(node) => **kind == NODE_LOST && nodes.contains_key(node),
-        Part::Partition(name) => match impacts.get(name) {
-            Some(StopImpact::KeepsMajority) => **kind == TOO_FEW_REPLICAS,
+    let is_expected = |problem: &Problem| match &problem.subject {
+        ProblemSubject::Node(node) => {
+            problem.reason == Reason::NodeLost && nodes.contains_key(node)
+        }
+        ProblemSubject::Partition(name) => match impacts.get(name) {
+            Some(StopImpact::KeepsMajority) => problem.alert() == Some(&TOO_FEW_REPLICAS),
             Some(StopImpact::TooFewVoters) => {
-                is_forced && [&TOO_FEW_REPLICAS, &NO_MAJORITY, &NO_LEADER].contains(kind)
+                is_forced
+                    && [&TOO_FEW_REPLICAS, &NO_MAJORITY, &NO_LEADER]
+                        .map(Some)
+                        .contains(&problem.alert())
             }
             Some(StopImpact::LosesMajority) | None => false,
         },
-        Part::Other(_) => false,
+        _ => false,
     };
-    symptoms.retain(|symptom| !is_expected(symptom));
+    problems.retain(|problem| !is_expected(problem));
     let forgotten =
         nodes.iter().filter(|(_, it)| it.age(now).as_secs() >= MAINTENANCE_HOURS_MAX * 3_600);
-    symptoms.extend(forgotten.map(|(node, _)| Symptom {
-        kind: &LONG_MAINTENANCE,
-        part: Part::Node(*node),
+    problems.extend(forgotten.map(|(node, _)| Problem {
+        reason: Reason::LongMaintenance,
+        since: None,
+        subject: ProblemSubject::Node(*node),
         sentence: format!(
             "{} has been in maintenance for more than {MAINTENANCE_HOURS_MAX} hours",
             catalogue.node_name(*node)
@@ -90,15 +94,14 @@ mod tests {
         let stored = r#"{"pins": {}, "maintenance": {"1": {"since_ms": 0, "is_forced": true}}}"#;
         let overrides = Arc::new(serde_json::from_str(stored).unwrap());
         let snapshot = views.collect::<ClusterSnapshot>().with_overrides(overrides);
-        let symptom =
-            |kind, part| Symptom { kind, part, sentence: String::new(), advice: String::new() };
-        let mut symptoms = vec![
-            symptom(&NODE_LOST, Part::Node(NodeId(1))),
-            symptom(&TOO_FEW_REPLICAS, Part::Partition("controller".into())),
-            symptom(&NO_LEADER, Part::Partition("controller".into())),
+        let problem = |reason, subject| Problem::new(reason, subject, "");
+        let mut problems = vec![
+            problem(Reason::NodeLost, ProblemSubject::Node(NodeId(1))),
+            problem(Reason::ReplicaMissing, ProblemSubject::Partition("controller".into())),
+            problem(Reason::NoLeader, ProblemSubject::Partition("controller".into())),
         ];
-        adjust_symptoms(&mut symptoms, &catalogue, &snapshot, Timestamp(hours * 3_600_000));
-        symptoms.iter().map(|symptom| symptom.kind.name).collect()
+        adjust_problems(&mut problems, &catalogue, &snapshot, Timestamp(hours * 3_600_000));
+        problems.iter().map(|problem| problem.alert().unwrap().name).collect()
     }
 
     #[test]

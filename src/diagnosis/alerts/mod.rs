@@ -1,7 +1,7 @@
 //! The actor that raises alerts.
 //!
 //! At every interval, the actor samples all replicas and passes the active alerts to each [`AutomaticAlertAction`]. Less
-//! often, it also collects *symptoms*, the problems that `cluster health` and `explain node` report. It reads only
+//! often, it also collects the problems that `cluster health` and `explain node` report. It reads only
 //! state that partitions publish, so it keeps working while a shard thread or a disk hangs.
 
 mod maintenance;
@@ -15,11 +15,12 @@ use duramen_api::control::ControlApi;
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::{Clock, RaftIndex, ReplicaId};
 use duramen_observe::Wait;
-use duramen_observe::alerts::kinds::{Kind, UNFINISHED_UPGRADE};
+use duramen_observe::alerts::kinds::Kind;
 use duramen_observe::alerts::{
-    AlertSymptomTracker, Alerts, AnnouncedNodeShutdowns, Cause, Condition, Finding, Part,
-    ReplicaCounterSample, ReplicaMetricBaselines, ServiceAlert, Symptom,
+    Alerts, AnnouncedNodeShutdowns, Cause, Finding, LastingProblems, ReplicaCounterSample,
+    ReplicaMetricBaselines, ServiceAlert,
 };
+use duramen_observe::problem::{Problem, ProblemSubject, Reason};
 use duramen_ops::settings::AlertSettings;
 use duramen_supervision::Supervisor;
 use reactions::{AutomaticAlertAction, ThrottleClientReaction, UnhealthyNodeLabeler};
@@ -30,9 +31,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The number of alert evaluations per scan for health problems. A scan is expensive, because it visits every actor.
-const EVALUATIONS_PER_SYMPTOM_CHECK: u32 = 5;
+const EVALUATIONS_PER_PROBLEM_CHECK: u32 = 5;
 /// The maximum time between scans for health problems, regardless of `alerts.interval`.
-const SYMPTOM_CHECK_INTERVAL_MAX: Duration = Duration::from_secs(10);
+const PROBLEM_CHECK_INTERVAL_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]
 pub(crate) struct AlertEvaluator {
@@ -70,17 +71,17 @@ impl AlertEvaluator {
 
     /// Runs the checks as concurrent loops, so that a check that blocks on a hung disk does not delay alerts.
     async fn run(self) {
-        let symptoms = RefCell::default();
+        let lasting = RefCell::default();
         tokio::join!(
             self.measure_space(),
-            self.poll_symptoms(&symptoms),
-            self.evaluate_alerts(&symptoms)
+            self.poll_problems(&lasting),
+            self.evaluate_alerts(&lasting)
         );
     }
 
     async fn until_next_check(&self) {
         tokio::time::sleep(
-            SYMPTOM_CHECK_INTERVAL_MAX.min(self.settings.interval * EVALUATIONS_PER_SYMPTOM_CHECK),
+            PROBLEM_CHECK_INTERVAL_MAX.min(self.settings.interval * EVALUATIONS_PER_PROBLEM_CHECK),
         )
         .await;
     }
@@ -92,23 +93,23 @@ impl AlertEvaluator {
         }
     }
 
-    async fn poll_symptoms(&self, symptoms: &RefCell<AlertSymptomTracker>) {
+    async fn poll_problems(&self, lasting: &RefCell<LastingProblems>) {
         loop {
             self.until_next_check().await;
-            // With thousands of partitions, collecting the symptoms takes too long to run on the actors' thread.
+            // With thousands of partitions, collecting the problems takes too long to run on the actors' thread.
             let evaluator = self.clone();
             let now = self.clock.monotonic();
-            let mut found = task::blocking(move || evaluator.symptoms()).await;
-            found.extend(self.metrics.queue.slow_shards.symptoms(now));
-            symptoms.borrow_mut().observe(found, now);
+            let mut found = task::blocking(move || evaluator.problems()).await;
+            found.extend(self.metrics.queue.slow_shards.problems(now));
+            lasting.borrow_mut().observe(found, now);
         }
     }
 
-    fn symptoms(&self) -> Vec<Symptom> {
-        let mut found = self.explainer.symptoms();
+    fn problems(&self) -> Vec<Problem> {
+        let mut found = self.explainer.problems();
         let catalogue = self.control.catalogue();
         let snapshot = self.explainer.groups.view.snapshot(&catalogue);
-        maintenance::adjust_symptoms(&mut found, &catalogue, &snapshot, self.clock.wall());
+        maintenance::adjust_problems(&mut found, &catalogue, &snapshot, self.clock.wall());
         // A mirror makes up its catalogue, and has no upgrade to finish.
         if self.metrics.mirror_progress.is_none() {
             found.extend(unfinished_upgrade(&catalogue));
@@ -116,7 +117,7 @@ impl AlertEvaluator {
         found
     }
 
-    async fn evaluate_alerts(&self, symptoms: &RefCell<AlertSymptomTracker>) {
+    async fn evaluate_alerts(&self, lasting: &RefCell<LastingProblems>) {
         let mut watches = BTreeMap::new();
         let mut reactions = self.reactions();
         let mut stops = AnnouncedNodeShutdowns::default();
@@ -140,22 +141,19 @@ impl AlertEvaluator {
                 }
             }
             for alert in changed {
-                let kind = alert.worst.cause.kind();
-                let subject = alert.subject();
-                let sentence = alert.sentence();
-                let advice = alert.advice();
-                let condition = Condition { kind, subject, sentence, advice, culprits: Vec::new() };
-                self.log(condition, alert.ended.is_some());
+                let (kind, subject) = (alert.worst.cause.kind(), alert.subject());
+                self.log(kind, &subject, &alert.sentence(), &alert.advice(), alert.ended.is_some());
             }
-            let conditions = [
-                self.metrics.groups.conditions(),
-                self.metrics.queue.conditions(),
-                self.metrics.checker.conditions(),
-                symptoms.borrow().conditions(),
+            let problems = [
+                self.metrics.groups.problems(),
+                self.metrics.queue.problems(),
+                self.metrics.checker.problems(),
+                lasting.borrow().list(),
             ];
-            let changed = alerts.services.update(conditions.concat(), self.clock.wall());
-            for ServiceAlert { condition, ended, .. } in changed {
-                self.log(condition, ended.is_some());
+            let changed = alerts.services.update(problems.concat(), self.clock.wall());
+            for ServiceAlert { kind, problem, ended, .. } in changed {
+                let subject = problem.subject.to_string();
+                self.log(kind.name, &subject, &problem.sentence, &problem.advice, ended.is_some());
             }
             for reaction in &mut reactions {
                 reaction.react(&mut alerts.active);
@@ -165,7 +163,7 @@ impl AlertEvaluator {
         }
     }
 
-    fn log(&self, Condition { kind, subject, sentence, advice, .. }: Condition, has_ended: bool) {
+    fn log(&self, kind: &str, subject: &str, sentence: &str, advice: &str, has_ended: bool) {
         if has_ended {
             info!(self.logger, "alert ended"; "kind" => kind, "subject" => subject);
         } else {
@@ -205,11 +203,12 @@ impl AlertEvaluator {
     }
 }
 
-fn unfinished_upgrade(catalogue: &Catalogue) -> Option<Symptom> {
+fn unfinished_upgrade(catalogue: &Catalogue) -> Option<Problem> {
     let available = catalogue.protocol_to_raise()?;
-    Some(Symptom {
-        kind: &UNFINISHED_UPGRADE,
-        part: Part::Other("cluster".into()),
+    Some(Problem {
+        reason: Reason::UnfinishedUpgrade,
+        subject: ProblemSubject::Cluster,
+        since: None,
         sentence: format!(
             "all nodes support protocol {available}, but the rules of protocol {} still hold",
             catalogue.protocol
@@ -249,7 +248,7 @@ mod tests {
     use duramen_metadata::cluster::{Command, NodeReport};
 
     #[test]
-    fn an_upgrade_is_a_symptom_until_it_is_finished() {
+    fn an_upgrade_is_a_problem_until_it_is_finished() {
         let node = |protocol_max| NodeReport {
             uuid: "uuid-1".into(),
             name: "n1".into(),
@@ -267,7 +266,8 @@ mod tests {
             (Command::RaiseProtocol { protocol: 2 }, None),
         ] {
             catalogue.apply(&command).unwrap();
-            let found = unfinished_upgrade(&catalogue).map(|symptom| symptom.kind.name);
+            let found =
+                unfinished_upgrade(&catalogue).and_then(|problem| Some(problem.alert()?.name));
             assert_eq!(found, expected, "after {command:?}");
         }
     }

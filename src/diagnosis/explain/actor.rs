@@ -2,9 +2,8 @@
 
 use super::cluster::joining;
 use super::partition::{disk, partition};
-use super::wording::{blank_explanation, format_waiting_count};
+use super::wording::format_waiting_count;
 use super::{Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason};
-use crate::partition::rollback::ROLLED_BACK_REASON;
 use duramen_model::format_duration;
 use duramen_supervision::{ExitReason, Kind, State, TreeStatus};
 use std::time::Duration;
@@ -37,7 +36,7 @@ pub(super) fn actor(path: &str, facts: &NodeDiagnosticSnapshot) -> Explanation {
         return Explanation {
             sentence: "it is running, and has no recorded activity".into(),
             next: "nothing".into(),
-            ..blank_explanation(path, Reason::Idle)
+            ..Explanation::blank(path, Reason::Idle)
         };
     };
     let waiting = format_waiting_count("message", reading.mailbox as usize);
@@ -46,17 +45,17 @@ pub(super) fn actor(path: &str, facts: &NodeDiagnosticSnapshot) -> Explanation {
             sentence: format!("it is handling {message} (message {}); {waiting}", id.0),
             since: Some(facts.now.saturating_sub(Duration::from_nanos(since_ns))),
             next: "it takes the next message when it is done".into(),
-            ..blank_explanation(path, Reason::Handling)
+            ..Explanation::blank(path, Reason::Handling)
         },
         None if reading.mailbox > 0 => Explanation {
             sentence: format!("{waiting} for it: its thread is busy with others"),
             next: "it runs when its thread becomes free".into(),
-            ..blank_explanation(path, Reason::Handling)
+            ..Explanation::blank(path, Reason::Handling)
         },
         None => Explanation {
             sentence: format!("it waits for messages; it has handled {} so far", reading.handled),
             next: "nothing, until a message arrives".into(),
-            ..blank_explanation(path, Reason::Idle)
+            ..Explanation::blank(path, Reason::Idle)
         },
     }
 }
@@ -68,14 +67,14 @@ fn supervisor(member: &TreeStatus, facts: &NodeDiagnosticSnapshot) -> Explanatio
     }
     let mut below: Vec<Explanation> = Vec::new();
     visit_tree(member, &mut |inner| below.extend(explain_state(inner, facts)));
-    below.sort_by_key(|explanation| explanation.reason);
+    below.sort_by_key(|explanation| explanation.reason.general());
     match explain_state(member, facts) {
         Some(found) => Explanation { also: below, ..found },
         None if below.is_empty() => Explanation {
             sentence: format!("it runs, and so do all {} below it", member.len() - 1),
             since: member.uptime,
             next: "nothing, until one of them exits".into(),
-            ..blank_explanation(path, Reason::Serving)
+            ..Explanation::blank(path, Reason::Serving)
         },
         None => {
             let worst = below.remove(0);
@@ -100,14 +99,14 @@ pub(super) fn explain_state(
                 .ok()
                 .map(Duration::from_millis),
             next: "nothing, until it is released; committed records can be read meanwhile".into(),
-            advice: if reason.contains(ROLLED_BACK_REASON) {
+            advice: if facts.cluster.is_rolled_back {
                 "replace this node: see \"A disk was rolled back\" in docs/runbooks.md".into()
             } else if has_crashed(member) {
                 format!("duramen crash show latest; fix the cause; duramen actor release {path}")
             } else {
                 format!("duramen actor release {path}, once it may serve again")
             },
-            ..blank_explanation(path, Reason::Quarantined)
+            ..Explanation::blank(path, Reason::Quarantined)
         },
         State::Restarting { until } => {
             let crashed = has_crashed(member);
@@ -122,24 +121,24 @@ pub(super) fn explain_state(
                     format_duration(until.saturating_sub(facts.now))
                 ),
                 advice: if crashed { "duramen crash show latest" } else { "" }.into(),
-                ..blank_explanation(path, Reason::Restarting)
+                ..Explanation::blank(path, Reason::Restarting)
             }
         }
         State::Stopping => Explanation {
             sentence: "it is finishing its work in progress before it exits".into(),
             next: "it exits when that is done, or when the grace period expires".into(),
-            ..blank_explanation(path, Reason::Stopping)
+            ..Explanation::blank(path, Reason::Stopping)
         },
         State::Stopped => Explanation {
             sentence: format!("it has exited{because}"),
             next: "nothing: it does not restart automatically".into(),
             advice: format!("duramen actor restart {path}"),
-            ..blank_explanation(path, Reason::Stopped)
+            ..Explanation::blank(path, Reason::Stopped)
         },
         State::Starting => Explanation {
             sentence: "it was not started yet, or its children were not".into(),
             next: "it starts when its dependencies have started".into(),
-            ..blank_explanation(path, Reason::Starting)
+            ..Explanation::blank(path, Reason::Starting)
         },
     })
 }
@@ -164,7 +163,7 @@ pub(super) fn long_handler(path: &str, facts: &NodeDiagnosticSnapshot) -> Option
             format_duration(facts.hang_after)
         ),
         advice: "wait, or: duramen actor restart ".to_owned() + path,
-        ..blank_explanation(path, Reason::Hung)
+        ..Explanation::blank(path, Reason::Hung)
     })
 }
 

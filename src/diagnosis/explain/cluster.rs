@@ -1,7 +1,6 @@
 //! Explains node-wide problems, for example that the node has not joined a cluster, lacks the catalogue or the access
 //! policy, or has reached a port's connection limit.
 
-use super::wording::blank_explanation;
 use super::{
     Explanation, JobResultWriteFailure, NodeDiagnosticSnapshot, PortConnectionUsage, Reason,
     RemotePartitionInfo,
@@ -30,7 +29,7 @@ pub(super) fn cluster_problems(facts: &NodeDiagnosticSnapshot) -> Vec<Explanatio
                 .into(),
             next: "it continues as soon as the controller has a leader that it can reach".into(),
             advice: "duramen explain partition controller".into(),
-            ..blank_explanation(&path("/controller/catalogue"), Reason::CatalogueBehind)
+            ..Explanation::blank(&path("/controller/catalogue"), Reason::CatalogueBehind)
         });
     }
     if let Some(progress) = &cluster.leaving {
@@ -38,7 +37,7 @@ pub(super) fn cluster_problems(facts: &NodeDiagnosticSnapshot) -> Vec<Explanatio
             sentence: format!("this node is leaving its cluster: {progress}"),
             next: "it is removed when all its replicas have moved".into(),
             advice: "if there is no progress: duramen cluster health".into(),
-            ..blank_explanation(&path(""), Reason::Leaving)
+            ..Explanation::blank(&path(""), Reason::Leaving)
         });
     }
     if let Some(reason) = &cluster.policy_problem {
@@ -51,7 +50,7 @@ pub(super) fn cluster_problems(facts: &NodeDiagnosticSnapshot) -> Vec<Explanatio
             sentence: format!("it does not know the access policy, and rejects requests: {reason}"),
             next: "it continues as soon as it has the policy".into(),
             advice: advice.into(),
-            ..blank_explanation(&path("/access"), Reason::PolicyUnknown)
+            ..Explanation::blank(&path("/access"), Reason::PolicyUnknown)
         });
     }
     found.extend(cluster.loopback_kafka_addr.as_ref().map(|address| Explanation {
@@ -60,19 +59,19 @@ pub(super) fn cluster_problems(facts: &NodeDiagnosticSnapshot) -> Vec<Explanatio
         ),
         next: "they use the other nodes, and not the partitions that this one leads".into(),
         advice: "set kafka.addr to an address that they reach, or to none".into(),
-        ..blank_explanation(&path("/frontends/kafka"), Reason::Serving)
+        ..Explanation::blank(&path("/frontends/kafka"), Reason::Serving)
     }));
     found.extend(cluster.missing_listeners.iter().map(|(name, nodes)| Explanation {
         sentence: format!("the listener {name} is missing on {}", nodes.join(", ")),
         next: "its clients cannot use the partitions and groups that those nodes lead".into(),
         advice: "give every node the same names in kafka.listeners, and restart it".into(),
-        ..blank_explanation(&path("/frontends/kafka"), Reason::Serving)
+        ..Explanation::blank(&path("/frontends/kafka"), Reason::Serving)
     }));
     found.extend(cluster.duplicates.iter().map(|duplicate| Explanation {
         sentence: duplicate.to_string(),
         next: "both can vote as the same node, so acknowledged records can be lost".into(),
         advice: Duplicate::ADVICE.into(),
-        ..blank_explanation(&path("/membership/gossip"), Reason::DuplicateNode)
+        ..Explanation::blank(&path("/membership/gossip"), Reason::DuplicateNode)
     }));
     found.extend(facts.ports.iter().filter_map(|port| explain_full_port(port, facts)));
     found.extend(
@@ -98,7 +97,7 @@ pub(super) fn removed(facts: &NodeDiagnosticSnapshot) -> Explanation {
             .into(),
         next: "nothing: a node that was removed does not come back".into(),
         advice: "stop it; to join as a new node, start it with an empty --data-dir".into(),
-        ..blank_explanation(facts.tree.path.as_str(), Reason::Removed)
+        ..Explanation::blank(facts.tree.path.as_str(), Reason::Removed)
     }
 }
 
@@ -114,7 +113,7 @@ fn explain_result_failure(
                messages with results"
                 .into(),
         advice: format!("duramen explain partition {partition}"),
-        ..blank_explanation(&format!("{}/queues", facts.tree.path), Reason::ServiceFailing)
+        ..Explanation::blank(&format!("{}/queues", facts.tree.path), Reason::ServiceFailing)
     }
 }
 
@@ -127,7 +126,7 @@ fn explain_full_port(
         sentence: format!("it has {connections} connections, which is its limit"),
         next: "each new connection closes an old one, or is refused".into(),
         advice: format!("let clients keep and share connections; or raise {name}.connections_max"),
-        ..blank_explanation(
+        ..Explanation::blank(
             &format!(
                 "{}/frontends/{}",
                 facts.tree.path,
@@ -154,7 +153,7 @@ pub(super) fn explain_remote_partition(
             ),
             next: "it resumes as soon as a majority is reachable".into(),
             advice: no_majority_advice(),
-            ..blank_explanation(&path, Reason::NoMajority)
+            ..Explanation::blank(&path, Reason::NoMajority)
         };
     }
     match there.leader {
@@ -167,7 +166,7 @@ pub(super) fn explain_remote_partition(
                     "query the leader: duramen explain partition {} --addr ADDRESS",
                     there.name
                 ),
-                ..blank_explanation(&path, Reason::Elsewhere)
+                ..Explanation::blank(&path, Reason::Elsewhere)
             }
         }
         None => Explanation {
@@ -177,7 +176,7 @@ pub(super) fn explain_remote_partition(
             ),
             next: "requests are refused until a leader is known; clients try again".into(),
             advice: "check that those nodes are running: duramen cluster status".into(),
-            ..blank_explanation(&path, Reason::NoLeader)
+            ..Explanation::blank(&path, Reason::NoLeader)
         },
     }
 }
@@ -212,7 +211,7 @@ pub(super) fn joining(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
         since: Some(facts.now.saturating_sub(*since)),
         next: "it retries within a second, and when gossip reports a change".into(),
         advice,
-        ..blank_explanation(&format!("{}{FORMATION}", facts.tree.path), Reason::Joining)
+        ..Explanation::blank(&format!("{}{FORMATION}", facts.tree.path), Reason::Joining)
     })
 }
 
@@ -224,6 +223,6 @@ pub(super) fn probation(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
             .into(),
         next: "it leads again once it has stayed healthy for the probation period".into(),
         advice: "wait; the log line \"this node has recovered\" gives the period's length".into(),
-        ..blank_explanation(&format!("{}/condition", facts.tree.path), Reason::Serving)
+        ..Explanation::blank(&format!("{}/condition", facts.tree.path), Reason::Serving)
     })
 }

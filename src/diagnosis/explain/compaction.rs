@@ -1,6 +1,5 @@
 //! Explains why a compacted partition does not shrink.
 
-use super::wording::blank_explanation;
 use super::{Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason};
 use duramen_api::compaction::CompactionState as State;
 use duramen_supervision::State as ActorState;
@@ -53,6 +52,6 @@ pub(super) fn compaction(
         sentence,
         next: next.into(),
         advice,
-        ..blank_explanation(partition_facts.path(), reason)
+        ..Explanation::blank(partition_facts.path(), reason)
     })
 }

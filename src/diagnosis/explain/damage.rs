@@ -1,8 +1,6 @@
 //! Explains a replica whose files are damaged.
 
-use super::wording::blank_explanation;
 use super::{DamagedReplicaInfo, Explanation, NodeDiagnosticSnapshot, Reason};
-use duramen_observe::alerts::kinds;
 
 /// Returns the known damage of the named partition, if any.
 pub(super) fn find_damage<'f>(
@@ -17,14 +15,13 @@ pub(super) fn explain_damage(damage: &DamagedReplicaInfo, path: &str) -> Explana
         (Reason::Quarantined, "nothing, until it is repaired; other replicas continue without it")
     } else {
         (
-            Reason::ServiceFailing,
+            Reason::Damaged,
             "damaged records are not served; an intact replica leads, if there is one",
         )
     };
     let sentence = damage.description.clone();
     let advice = damage.advice.clone();
-    let alert = (!damage.is_out_of_service).then_some(&kinds::DAMAGE);
-    Explanation { sentence, next: next.into(), advice, alert, ..blank_explanation(path, reason) }
+    Explanation { sentence, next: next.into(), advice, ..Explanation::blank(path, reason) }
 }
 
 /// Returns the explanations for a partition that is out of service (`down`), has damaged files (`damage`), or both.

@@ -2,13 +2,8 @@
 //! backups.
 
 use super::partition::FULL_DISK_ADVICE;
-use super::wording::blank_explanation;
 use super::{CERTIFICATE_WARNING_PERIOD, Explanation, NodeDiagnosticSnapshot, Reason};
 use duramen_model::{Timestamp, format_duration, format_size};
-use duramen_observe::alerts::kinds::{
-    BACKUPS_STOPPED, CERTIFICATE_DUE, CERTIFICATE_EXPIRING, CERTIFICATE_REJECTED, DISK_FILLING,
-    DISK_FULL, Kind, PROVIDER_KEYS_STALE, WRONG_CLOCK,
-};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -77,11 +72,10 @@ fn clock(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
         "no data expires, and consumer groups, transactions and queues may have to wait"
     };
     Some(Explanation {
-        alert: Some(&WRONG_CLOCK),
         sentence: sentence.clone(),
         next: next.into(),
         advice: "synchronize the clock with NTP; `timedatectl` shows whether that works".into(),
-        ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
+        ..Explanation::blank(facts.tree.path.as_str(), Reason::WrongClock)
     })
 }
 
@@ -90,47 +84,44 @@ fn disk(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
     let path = facts.tree.path.as_str();
     if inputs.lacks_inodes {
         return Some(Explanation {
-            alert: Some(&DISK_FULL),
             sentence: "the disk is full: its file system is out of inodes".into(),
             since: inputs.full_for,
             next: "appends are refused until files can be created again".into(),
             advice: "delete files of other programs, or grow the file system; `df -i` and \
                      `du --inodes` count the inodes"
                 .into(),
-            ..blank_explanation(path, Reason::DiskFull)
+            ..Explanation::blank(path, Reason::DiskFull)
         });
     }
     let free = format_size(inputs.free_bytes);
     let advice = FULL_DISK_ADVICE.into();
     if let Some(since) = inputs.full_for {
         let full = Explanation {
-            alert: Some(&DISK_FULL),
             sentence: format!(
                 "the disk is full: {free} are free, including log.reserve_free_bytes"
             ),
             since: Some(since),
             next: "appends are refused until there is free space".into(),
             advice,
-            ..blank_explanation(path, Reason::DiskFull)
+            ..Explanation::blank(path, Reason::DiskFull)
         };
         let is_reported = facts.partitions.iter().any(|known| known.is_full);
         return (since >= FULL_REPORT_DELAY && !is_reported).then_some(full);
     }
     let left = inputs.full_in.filter(|left| *left < DAY)?;
     Some(Explanation {
-        alert: Some(&DISK_FILLING),
         sentence: format!(
             "the disk will be full in {} at the present rate: {free} are free",
             format_duration(left)
         ),
         next: "appends are refused from then on".into(),
         advice,
-        ..blank_explanation(path, Reason::Serving)
+        ..Explanation::blank(path, Reason::DiskFilling)
     })
 }
 
-/// Returns the kind of alert for a certificate that expires soon, and a phrase that says when it expires.
-fn expiry(validity: &Range<Timestamp>, now: Timestamp) -> Option<(&'static Kind, String)> {
+/// Returns the reason for a certificate that expires soon, and a phrase that says when it expires.
+fn expiry(validity: &Range<Timestamp>, now: Timestamp) -> Option<(Reason, String)> {
     let Range { start, end } = *validity;
     let left = between(now, end);
     let is_urgent = left <= DAY.min(between(start, end) / LAST_SHARE_OF_VALIDITY);
@@ -139,52 +130,48 @@ fn expiry(validity: &Range<Timestamp>, now: Timestamp) -> Option<(&'static Kind,
     } else {
         format!("expires in {}", format_duration(left))
     };
-    let kind = if is_urgent { &CERTIFICATE_EXPIRING } else { &CERTIFICATE_DUE };
-    (left < CERTIFICATE_WARNING_PERIOD).then(|| (kind, format!("{when}, at {}", end.rfc3339())))
+    let reason = if is_urgent { Reason::CertificateExpiring } else { Reason::CertificateDue };
+    (left < CERTIFICATE_WARNING_PERIOD).then(|| (reason, format!("{when}, at {}", end.rfc3339())))
 }
 
 fn certificate(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
-    let (kind, when) = expiry(facts.early_warning_inputs.certificate.as_ref()?, facts.wall)?;
+    let (reason, when) = expiry(facts.early_warning_inputs.certificate.as_ref()?, facts.wall)?;
     Some(Explanation {
-        alert: Some(kind),
         sentence: format!("the certificate of this node {when}"),
         next: "from then on, clients and other nodes do not connect".into(),
         advice: "replace it: duramen tls node NAME".into(),
-        ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
+        ..Explanation::blank(facts.tree.path.as_str(), reason)
     })
 }
 
 fn ca(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
     let (subject, validity) = facts.early_warning_inputs.ca.as_ref()?;
-    let (kind, when) = expiry(validity, facts.wall)?;
+    let (reason, when) = expiry(validity, facts.wall)?;
     Some(Explanation {
-        alert: Some(kind),
         sentence: format!("the CA of this node's certificate ({}) {when}", subject.escape_debug()),
         next: "from then on, most clients reject the certificates that it has issued".into(),
         advice: "rotate the CA, beginning with `duramen tls init --dir NEW`".into(),
-        ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
+        ..Explanation::blank(facts.tree.path.as_str(), reason)
     })
 }
 
 fn tls_files(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
     let problem = facts.early_warning_inputs.tls_problem.as_ref()?;
     Some(Explanation {
-        alert: Some(&CERTIFICATE_REJECTED),
         sentence: format!("this node has not applied its changed TLS files: {problem}"),
         next: "the previous ones stay in force, but a restart uses the files as they are".into(),
         advice: "correct the files; `duramen serve --dry-run` checks them".into(),
-        ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
+        ..Explanation::blank(facts.tree.path.as_str(), Reason::CertificateRejected)
     })
 }
 
 fn provider_keys(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
     let problem = facts.early_warning_inputs.provider_keys_problem.as_ref()?;
     Some(Explanation {
-        alert: Some(&PROVIDER_KEYS_STALE),
         sentence: format!("this node has no current keys of the identity provider: {problem}"),
         next: "tokens with the provider's newest key do not work".into(),
         advice: "check the provider, access.oidc_issuer and access.oidc_ca_file".into(),
-        ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
+        ..Explanation::blank(facts.tree.path.as_str(), Reason::ProviderKeysStale)
     })
 }
 
@@ -197,14 +184,13 @@ fn backup(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
         None => format!("this node has run for {time}, and has never taken part in a backup"),
     };
     let explanation = Explanation {
-        alert: Some(&BACKUPS_STOPPED),
         sentence,
         since: Some(age),
         next: "newer records are not backed up".into(),
         advice: "check the job that runs `duramen backup create`; for rarer backups, raise \
              alerts.backup_age_max"
             .into(),
-        ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
+        ..Explanation::blank(facts.tree.path.as_str(), Reason::BackupsStopped)
     };
     (age > inputs.backup_age_max).then_some(explanation)
 }

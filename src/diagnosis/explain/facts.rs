@@ -56,6 +56,8 @@ pub struct ClusterStateSeenByNode {
     pub memory: Vec<super::MemoryPoolUsage>,
     /// Whether any disk call on this node has been pending for at least `cluster.disk_stall_after`.
     pub is_disk_stalled: bool,
+    /// Whether the disk has lost entries that the node had acknowledged.
+    pub is_rolled_back: bool,
     /// Whether this node has recovered, but has not been healthy for long enough to regain leaderships.
     pub is_on_probation: bool,
     /// A description of what delays this node's departure, if it is leaving the cluster.

@@ -1,6 +1,6 @@
 //! Explains the problems of a Raft group's replicas, such as one that does not keep up.
 
-use super::wording::{blank_explanation, format_waiting_count, plural};
+use super::wording::{format_waiting_count, plural};
 use super::{Explanation, GroupFacts, NodeDiagnosticSnapshot, PartitionFacts, Reason, SLOW_FLUSH};
 use crate::partition::published::GrowingBacklog;
 use duramen_api::partition::{ReplicaProgress, ReplicaRole};
@@ -37,7 +37,7 @@ pub(super) fn slow_replica(
         next: "they are acknowledged when a majority has stored them".into(),
         advice: "check those nodes and the network to them: duramen explain node --addr ADDRESS"
             .into(),
-        ..blank_explanation(partition_facts.path(), Reason::SlowReplica)
+        ..Explanation::blank(partition_facts.path(), Reason::SlowReplica)
     })
 }
 
@@ -53,7 +53,7 @@ pub(super) fn spare_replicas(
             sentence: "this replica is new: it is catching up, and does not vote yet".into(),
             next: "it votes when it has caught up".into(),
             advice: copy_rate_advice(&partition_facts.group).unwrap_or_default(),
-            ..blank_explanation(partition_facts.path(), Reason::CatchingUp)
+            ..Explanation::blank(partition_facts.path(), Reason::CatchingUp)
         });
     }
     if partition_facts.status.role != ReplicaRole::Leader {
@@ -73,7 +73,7 @@ pub(super) fn spare_replicas(
             ),
             next: "it votes when it has caught up; no other replica is moved until then".into(),
             advice: copy_rate_advice(&partition_facts.group).unwrap_or_default(),
-            ..blank_explanation(partition_facts.path(), Reason::CatchingUp)
+            ..Explanation::blank(partition_facts.path(), Reason::CatchingUp)
         });
     }
     let lost = partition_facts.group.voters.iter().filter(|(_, is_reachable)| !**is_reachable);
@@ -91,7 +91,7 @@ pub(super) fn spare_replicas(
                 "start it again; if it is lost for good, `duramen node remove NODE` removes it and \
                      gives up its data"
                     .into(),
-            ..blank_explanation(partition_facts.path(), Reason::ReplicaMissing)
+            ..Explanation::blank(partition_facts.path(), Reason::ReplicaMissing)
         });
     }
     found
@@ -114,7 +114,7 @@ fn explain_backlog(
         ),
         next: "at these rates, the replica never catches up".into(),
         advice: copy_rate_advice(&partition_facts.group).unwrap_or_else(|| without_limit.into()),
-        ..blank_explanation(partition_facts.path(), Reason::CatchingUp)
+        ..Explanation::blank(partition_facts.path(), Reason::CatchingUp)
     }
 }
 

@@ -2,7 +2,7 @@
 //! kept, or what the journal is doing.
 
 use super::rules::LISTED_PER_KIND_MAX;
-use super::wording::{blank_explanation, plural};
+use super::wording::plural;
 use super::{Explanation, NodeDiagnosticSnapshot, Reason};
 use crate::log::journal::JournalTrouble;
 
@@ -40,7 +40,7 @@ pub(super) fn journal_problem(facts: &NodeDiagnosticSnapshot) -> Option<Explanat
         sentence: format!("{problem}; each log syncs by itself, which is slower and loses nothing"),
         next: next.into(),
         advice: advice.into(),
-        ..blank_explanation(&path(facts), reason)
+        ..Explanation::blank(&path(facts), reason)
     })
 }
 
@@ -73,7 +73,7 @@ pub(super) fn explain_retained_file(
         advice: format!(
             "bring it back, repair it, or delete its topic: duramen explain partition {partition}"
         ),
-        ..blank_explanation(&path(facts), Reason::ServiceFailing)
+        ..Explanation::blank(&path(facts), Reason::ServiceFailing)
     })
 }
 

@@ -1,6 +1,6 @@
 //! Explains what holds the node's memory.
 
-use super::wording::{blank_explanation, plural};
+use super::wording::plural;
 use super::{Explanation, NodeDiagnosticSnapshot, Reason};
 use duramen_model::format_size;
 use duramen_model::memory::{MemoryBudget, RESERVE_FROM_PERCENT};
@@ -63,7 +63,7 @@ pub(super) fn full_pools(facts: &NodeDiagnosticSnapshot) -> impl Iterator<Item =
                 ),
                 next: format!("{rejected} are rejected if this node would hold a replica of them"),
                 advice: format!("{remedy}; or {MORE_MEMORY}"),
-                ..blank_explanation(facts.tree.path.as_str(), Reason::Overloaded)
+                ..Explanation::blank(facts.tree.path.as_str(), Reason::Overloaded)
             }
         })
     })
@@ -81,6 +81,6 @@ pub(super) fn holders(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
         sentence: format!("its memory is held by: {}", listed.join(", ")),
         next: "a full pool delays or rejects only the work that needs it".into(),
         advice: format!("only if shortages keep rising: {MORE_MEMORY}"),
-        ..blank_explanation(facts.tree.path.as_str(), Reason::Serving)
+        ..Explanation::blank(facts.tree.path.as_str(), Reason::Serving)
     })
 }

@@ -13,12 +13,12 @@ mod group;
 mod journal;
 mod memory;
 mod partition;
+mod problems;
 mod quotas;
 mod retention;
 mod rules;
 mod shards;
 pub(crate) mod stall;
-mod symptoms;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -31,7 +31,7 @@ pub use crate::integrity::DamagedReplicaInfo;
 pub use crate::partition::facts::{
     CLIENT_STUCK, GroupFacts, OverloadFacts, PartitionFacts, SLOW_FLUSH,
 };
-pub use crate::partition::group_problem::{RaftGroupProblem, group_problem};
+pub use crate::partition::group_problem::group_problem;
 pub use crate::security::certificates::CERTIFICATE_WARNING_PERIOD;
 pub use crate::transactions::metrics::{StuckTransactionMarker, TransactionNames};
 pub use duramen_api::observe::{Explanation, Reason, Subject};
@@ -40,6 +40,6 @@ pub use facts::{
     ClusterStateSeenByNode, NodeDiagnosticSnapshot, PortConnectionUsage, RemotePartitionInfo,
 };
 pub use memory::MemoryPoolUsage;
+pub use problems::problems;
 pub use quotas::ThrottledClientInfo;
 pub use rules::explain;
-pub use symptoms::symptoms;

@@ -3,16 +3,15 @@
 use super::actor::{explain_state, long_handler};
 use super::group::{slow_replica, spare_replicas};
 use super::rules::LISTED_PER_KIND_MAX;
-use super::wording::{blank_explanation, format_waiting_count, plural};
+use super::wording::{format_waiting_count, plural};
 use super::{
-    CLIENT_STUCK, Explanation, NodeDiagnosticSnapshot, PartitionFacts, RaftGroupProblem, Reason,
-    SLOW_FLUSH, group_problem,
+    CLIENT_STUCK, Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason, SLOW_FLUSH,
+    group_problem,
 };
 use duramen_api::partition::{PartitionState, ReplicaRole};
 use duramen_api::readers::ReaderWait;
 use duramen_model::format_duration;
 use duramen_observe::Wait;
-use duramen_observe::alerts::kinds;
 use duramen_supervision::{Load, TreeStatus};
 use std::time::Duration;
 
@@ -46,13 +45,14 @@ pub(super) fn partition_at(
             .or_else(|| explain_children(supervisor_status, facts))
     });
     let group = group_problem(
+        partition_facts.path(),
         partition_facts.status.role,
         partition_facts.status.leader.map(|leader| leader.node()),
         &partition_facts.group,
         &|node| facts.cluster.name_of(node),
         facts.now,
     );
-    let group = group.map(|problems| explain_group_problem(partition_facts, problems, facts));
+    let group = group.map(|problem| explain_group_problem(partition_facts, problem, facts));
     let problems = [
         // While this replica is down, report its own state instead of the Raft group's problem.
         if down.is_none() { group } else { None },
@@ -113,10 +113,10 @@ pub(super) fn partition_at(
 
 fn explain_group_problem(
     partition_facts: &PartitionFacts,
-    problems: RaftGroupProblem,
+    problem: Explanation,
     facts: &NodeDiagnosticSnapshot,
 ) -> Explanation {
-    let RaftGroupProblem { reason, sentence, since, next, advice } = problems;
+    let next = &problem.next;
     let next = if partition_facts.is_controller() {
         format!("{next}; until then topics, nodes and access cannot be changed")
     } else if facts.cluster.policy_problem.is_some() {
@@ -124,13 +124,7 @@ fn explain_group_problem(
     } else {
         format!("{next}; committed records can be read meanwhile")
     };
-    Explanation {
-        sentence,
-        since,
-        next,
-        advice,
-        ..blank_explanation(partition_facts.path(), reason)
-    }
+    Explanation { next, ..problem }
 }
 
 /// Returns the most serious explanation among the partition's actors that are not running, if there are any.
@@ -162,7 +156,7 @@ pub(super) fn disk(
         since: Some(waited),
         next: next.into(),
         advice: advice.into(),
-        ..blank_explanation(path, reason)
+        ..Explanation::blank(path, reason)
     };
     match wait {
         Wait::Fence => Some(Explanation {
@@ -172,7 +166,7 @@ pub(super) fn disk(
             next: "it begins when that thread's disk call returns, or fails after five seconds"
                 .into(),
             advice: "check the disk: iostat -x 1".into(),
-            ..blank_explanation(path, Reason::Fenced)
+            ..Explanation::blank(path, Reason::Fenced)
         }),
         Wait::Recovery => Some(Explanation {
             sentence: format!(
@@ -181,7 +175,7 @@ pub(super) fn disk(
             ),
             since: Some(waited),
             next: "it serves when all of it is read".into(),
-            ..blank_explanation(path, Reason::Recovering)
+            ..Explanation::blank(path, Reason::Recovering)
         }),
         Wait::Space { .. } if partition_facts.status.state == PartitionState::Recovering => {
             Some(unopened(
@@ -214,7 +208,7 @@ pub(super) fn disk(
                     "check the disk: iostat -x 1; duramen tap '{}/log/flush' --slower-than 100ms",
                     partition_facts.name()
                 ),
-                ..blank_explanation(path, Reason::SlowFlush)
+                ..Explanation::blank(path, Reason::SlowFlush)
             })
         }
         _ => None,
@@ -236,7 +230,7 @@ fn full_disk(partition_facts: &PartitionFacts, waited: Duration) -> Explanation 
         since: needs.is_some().then_some(waited),
         next: format!("it checks for free space four times a second.{}", needs.unwrap_or_default()),
         advice: FULL_DISK_ADVICE.into(),
-        ..blank_explanation(partition_facts.path(), Reason::DiskFull)
+        ..Explanation::blank(partition_facts.path(), Reason::DiskFull)
     }
 }
 
@@ -245,7 +239,7 @@ fn plugins(partition_facts: &PartitionFacts) -> Option<Explanation> {
         sentence: partition_facts.plugins.clone()?,
         next: "the plugin is called again for the next request".into(),
         advice: "duramen plugin list; the node's log has the plugin's output".into(),
-        ..blank_explanation(partition_facts.path(), Reason::PluginUnavailable)
+        ..Explanation::blank(partition_facts.path(), Reason::PluginUnavailable)
     })
 }
 
@@ -263,8 +257,7 @@ fn service(
         since: Some(facts.now.saturating_sub(series.since)),
         next: "it reads its log again, and tries again at the next request".into(),
         advice: "remove the cause; until then, its clients are asked to try again".into(),
-        alert: Some(&kinds::OUT_OF_SERVICE),
-        ..blank_explanation(partition_facts.path(), Reason::ServiceFailing)
+        ..Explanation::blank(partition_facts.path(), Reason::ServiceDown)
     })
 }
 
@@ -295,7 +288,7 @@ fn overload(
              to try again"
             .into(),
         advice: format!("send from fewer clients or in larger batches; or raise {key}"),
-        ..blank_explanation(partition_facts.path(), Reason::Overloaded)
+        ..Explanation::blank(partition_facts.path(), Reason::Overloaded)
     })
 }
 
@@ -327,7 +320,7 @@ fn explain_recent_slowness(
             "check the disk: iostat -x 1; duramen tap '{}/log/flush' --slower-than 100ms",
             partition_facts.name()
         ),
-        ..blank_explanation(partition_facts.path(), Reason::SlowFlush)
+        ..Explanation::blank(partition_facts.path(), Reason::SlowFlush)
     })
 }
 
@@ -357,7 +350,7 @@ fn readers_stuck(
                 advice: format!(
                     "check the client at {peer}: it holds the stream and does not read"
                 ),
-                ..blank_explanation(partition_facts.path(), Reason::ConsumerStuck)
+                ..Explanation::blank(partition_facts.path(), Reason::ConsumerStuck)
             }
         })
         .collect()
@@ -376,13 +369,13 @@ pub(super) fn explain_healthy(
             sentence: format!("a flush is in progress; {requests} for it or the next"),
             since: since(at),
             next: "they are acknowledged when the disk has stored them".into(),
-            ..blank_explanation(path, Reason::Flushing)
+            ..Explanation::blank(path, Reason::Flushing)
         },
         (_, (Wait::Gather, at)) if partition_facts.in_flight > 0 => Explanation {
             sentence: format!("{requests} a moment for others to share their flush"),
             since: since(at),
             next: "a flush begins within a millisecond".into(),
-            ..blank_explanation(path, Reason::Gathering)
+            ..Explanation::blank(path, Reason::Gathering)
         },
         ((wait @ (Wait::Tend | Wait::Prepare), at), _) => Explanation {
             sentence: match wait {
@@ -391,7 +384,7 @@ pub(super) fn explain_healthy(
             },
             since: since(at),
             next: "it takes the next entry when that is done".into(),
-            ..blank_explanation(path, Reason::Housekeeping)
+            ..Explanation::blank(path, Reason::Housekeeping)
         },
         ((_, at), _) if partition_facts.in_flight == 0 => Explanation {
             sentence: if partition_facts.status.role == ReplicaRole::Leader {
@@ -402,12 +395,12 @@ pub(super) fn explain_healthy(
             },
             since: since(at),
             next: "nothing, until a request arrives".into(),
-            ..blank_explanation(path, Reason::Idle)
+            ..Explanation::blank(path, Reason::Idle)
         },
         _ => Explanation {
             sentence: format!("it serves; {requests} to become part of a flush"),
             next: "they are acknowledged when the disk has stored them".into(),
-            ..blank_explanation(path, Reason::Serving)
+            ..Explanation::blank(path, Reason::Serving)
         },
     }
 }

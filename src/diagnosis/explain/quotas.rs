@@ -2,7 +2,6 @@
 //! in addition to any other explanation.
 
 use super::rules::LISTED_PER_KIND_MAX;
-use super::wording::blank_explanation;
 use super::{Explanation, NodeDiagnosticSnapshot, Reason};
 use std::time::Duration;
 
@@ -46,6 +45,6 @@ fn explain_throttling(
              affected"
             .into(),
         advice: "only if it should be faster: raise that quota; see duramen quota --help".into(),
-        ..blank_explanation(&format!("{}/frontends", facts.tree.path), Reason::Serving)
+        ..Explanation::blank(&format!("{}/frontends", facts.tree.path), Reason::Serving)
     }
 }

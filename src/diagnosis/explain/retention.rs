@@ -1,6 +1,5 @@
 //! Explains why a partition keeps older or more records than its retention settings allow.
 
-use super::wording::blank_explanation;
 use super::{Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason};
 use duramen_model::format_size;
 
@@ -22,7 +21,7 @@ pub(super) fn explain_future_timestamp(partition_facts: &PartitionFacts) -> Opti
             "delete the records before offset {end} (kafka-delete-records), or set retention_bytes; \
              the topic setting message.timestamp.after.max.ms rejects such records"
         ),
-        ..blank_explanation(partition_facts.path(), Reason::BadClient)
+        ..Explanation::blank(partition_facts.path(), Reason::BadClient)
     })
 }
 
@@ -77,6 +76,6 @@ pub(super) fn too_large(
         sentence,
         next,
         advice,
-        ..blank_explanation(partition_facts.path(), Reason::Housekeeping)
+        ..Explanation::blank(partition_facts.path(), Reason::Housekeeping)
     })
 }

@@ -5,7 +5,7 @@ use super::actor::{actor, explain_state, visit_tree};
 use super::cluster::{cluster_problems, explain_remote_partition, probation, removed};
 use super::partition::{longest_job, partition, partition_at};
 use super::shards::{unresponsive_shards, with_shard};
-use super::wording::{blank_explanation, plural};
+use super::wording::plural;
 use super::{
     Explanation, NodeDiagnosticSnapshot, Reason, Subject, damage, early_warnings, journal, memory,
 };
@@ -30,8 +30,8 @@ pub fn explain(subject: &Subject, facts: &NodeDiagnosticSnapshot) -> Option<Expl
 
 /// Extends the explanation of a slow disk with the background work that was using the disk at the time.
 fn with_background(explanation: &mut Explanation, facts: &NodeDiagnosticSnapshot) {
-    let is_slow =
-        explanation.reason == Reason::SlowFlush && explanation.subject != journal::path(facts);
+    let is_slow = explanation.reason.general() == Reason::SlowFlush
+        && explanation.subject != journal::path(facts);
     if is_slow && let Some(SlowFlush { took, behind, .. }) = facts.slowest_flush {
         explanation.sentence += &format!(
             "; background work during the node's slowest flush of the last minute ({}): {}",
@@ -140,7 +140,7 @@ fn node(facts: &NodeDiagnosticSnapshot) -> Explanation {
     if found.iter().all(|other| other.reason != Reason::SlowFlush) {
         found.extend(super::stall::stalled_disk(facts));
     }
-    found.sort_by_key(|explanation| explanation.reason);
+    found.sort_by_key(|explanation| explanation.reason.general());
     if found.first().is_none_or(|worst| worst.reason.is_well()) {
         let under_way: usize = facts.partitions.iter().map(|known| known.in_flight).sum();
         let readers: usize = facts.partitions.iter().map(|known| known.readers.len()).sum();
@@ -149,7 +149,7 @@ fn node(facts: &NodeDiagnosticSnapshot) -> Explanation {
             since: facts.tree.uptime,
             next: "nothing, until a request arrives or a component fails".into(),
             also: found,
-            ..blank_explanation(&path, Reason::Serving)
+            ..Explanation::blank(&path, Reason::Serving)
         };
     }
     found.retain(|other| !other.reason.is_well());
@@ -218,6 +218,6 @@ fn explain_invalid_requests(
         since: Some(facts.now.saturating_sub(*since)),
         next: "each is refused; nothing else is affected".into(),
         advice: format!("check the client at {peer}"),
-        ..blank_explanation(&format!("{}/frontends", facts.tree.path), Reason::BadClient)
+        ..Explanation::blank(&format!("{}/frontends", facts.tree.path), Reason::BadClient)
     })
 }

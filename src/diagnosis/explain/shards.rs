@@ -1,6 +1,6 @@
 //! Explains shard threads that do not respond.
 
-use super::wording::{blank_explanation, plural};
+use super::wording::plural;
 use super::{Explanation, NodeDiagnosticSnapshot, Reason};
 use duramen_model::format_duration;
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub(super) fn unresponsive_shards(facts: &NodeDiagnosticSnapshot) -> Vec<Explana
                 format_duration(facts.hang_after)
             ),
             advice: "duramen ps shows what runs on it, and which message is being handled".into(),
-            ..blank_explanation(&path, Reason::Hung)
+            ..Explanation::blank(&path, Reason::Hung)
         })
     });
     silent.collect()

@@ -4,13 +4,8 @@
 //! shared journal or of a Raft vote.
 
 use super::partition;
-use super::wording::blank_explanation;
 use super::{Explanation, NodeDiagnosticSnapshot, Reason};
-use duramen_observe::alerts::kinds;
-use std::time::Duration;
-
-/// The minimum wait at which a request counts as stalled. Clients with default timeouts give up soon after.
-pub(super) const STALL_MIN: Duration = Duration::from_secs(10);
+use duramen_observe::problem::STALL_MIN;
 
 /// Returns an explanation if the node's disk has stalled, unless a partition already raises the `stalled` alert for it.
 pub(super) fn stalled_disk(facts: &NodeDiagnosticSnapshot) -> Option<Explanation> {
@@ -29,7 +24,6 @@ pub(super) fn stalled_disk(facts: &NodeDiagnosticSnapshot) -> Option<Explanation
              disk"
             .into(),
         advice: "check the disk: iostat -x 1".into(),
-        alert: Some(&kinds::STALLED),
-..blank_explanation(facts.tree.path.as_str(), Reason::SlowFlush)
+        ..Explanation::blank(facts.tree.path.as_str(), Reason::DiskStalled)
     })
 }

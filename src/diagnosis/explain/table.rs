@@ -1,6 +1,5 @@
 //! Explains a missing key index, which makes reads of a table topic slow and causes conditional writes to be rejected.
 
-use super::wording::blank_explanation;
 use super::{Explanation, PartitionFacts, Reason};
 use crate::partition::table::IndexState;
 
@@ -30,6 +29,6 @@ pub(super) fn explain_missing_index(partition_facts: &PartitionFacts) -> Option<
         sentence,
         next: BEHAVIOUR_WITHOUT_INDEX.into(),
         advice,
-        ..blank_explanation(partition_facts.path(), reason)
+        ..Explanation::blank(partition_facts.path(), reason)
     })
 }

@@ -1,9 +1,7 @@
 //! Explains why the old records of a tiered partition cannot be read, or are not being moved to the object store.
 
-use super::wording::blank_explanation;
 use super::{Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason};
 use duramen_api::tiering::TieringState as State;
-use duramen_observe::alerts::kinds;
 use duramen_supervision::State as ActorState;
 
 const OUTAGE_IMPACT: &str = "appends and reads of local records continue, and no local record is removed; \
@@ -23,7 +21,7 @@ pub(super) fn explain_quarantined(
         sentence: format!("tiering: {path} is quarantined: {reason}"),
         next: OUTAGE_IMPACT.into(),
         advice: format!("fix the cause, then run `duramen actor release {path}`"),
-        ..blank_explanation(known.path(), Reason::ServiceFailing)
+        ..Explanation::blank(known.path(), Reason::ServiceFailing)
     })
 }
 
@@ -44,14 +42,13 @@ pub(super) fn explain_tiering(known: &PartitionFacts) -> Option<Explanation> {
         _ => ("tiering continues by itself", ""),
     };
     let is_trouble = status.state.is_trouble();
-    let reason = if is_trouble { Reason::ServiceFailing } else { Reason::Housekeeping };
+    let reason = if is_trouble { Reason::StoreAway } else { Reason::Housekeeping };
     let sentence = format!("tiering: {}", status.reason);
     let next = next.into();
     Some(Explanation {
         sentence,
         next,
         advice: advice.into(),
-        alert: is_trouble.then_some(&kinds::STORE_AWAY),
-        ..blank_explanation(known.path(), reason)
+        ..Explanation::blank(known.path(), reason)
     })
 }

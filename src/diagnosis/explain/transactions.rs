@@ -1,10 +1,9 @@
 //! Explains which transaction is blocking a partition's readers.
 
 use super::rules::LISTED_PER_KIND_MAX;
-use super::wording::{blank_explanation, plural};
+use super::wording::plural;
 use super::{Explanation, NodeDiagnosticSnapshot, PartitionFacts, Reason, StuckTransactionMarker};
 use duramen_model::format_duration;
-use duramen_observe::alerts::kinds;
 use std::time::Duration;
 
 /// The age at which an open transaction counts as a problem. This is the default transaction timeout of Kafka's
@@ -40,14 +39,13 @@ pub(super) fn explain_open_transaction(
 ) -> Option<Explanation> {
     let (sentence, age) = oldest(partition_facts, facts)?;
     let is_long = age >= LONG_OPEN_THRESHOLD;
-    let reason = if is_long { Reason::BadClient } else { Reason::Serving };
+    let reason = if is_long { Reason::OpenTransaction } else { Reason::Serving };
     Some(Explanation {
-        alert: is_long.then_some(&kinds::OPEN_TRANSACTION),
         sentence,
         since: Some(age),
         next: "readers and retention continue when it commits, aborts or reaches its timeout".into(),
         advice: "`duramen transaction list` shows its id and client; `duramen transaction abort` ends it, and discards its records".into(),
-        ..blank_explanation(partition_facts.path(), reason)
+        ..Explanation::blank(partition_facts.path(), reason)
     })
 }
 
@@ -69,7 +67,7 @@ pub(super) fn explain_undelivered_markers(
             since: Some(*lasts),
             next: "its outcome is decided; the marker is sent again, and the producer waits".into(),
             advice,
-            ..blank_explanation(&format!("{}/transactions", facts.tree.path), Reason::ServiceFailing)
+            ..Explanation::blank(&format!("{}/transactions", facts.tree.path), Reason::ServiceFailing)
         }
     })
 }

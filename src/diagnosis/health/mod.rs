@@ -1,24 +1,22 @@
 //! Finds nodes and replicas that are running but unhealthy, for `cluster health`. It reads only published state, so it
 //! keeps working while a shard thread or a disk hangs.
 
-mod problems;
+mod causes;
 mod shared_settings;
 
 use crate::integrity::IntegrityChecker;
 use crate::log::SpaceAccount;
-use crate::partition::published::Phase;
-use crate::replicas::LocalReplicaRegistry;
 use crate::replicas::group_health::RaftGroupHealth;
-use duramen_api::partition::PartitionState;
+use crate::replicas::{LocalReplicaRegistry, problems};
 use duramen_client::wire::notes::CONTROLLER_REPLICA;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::cluster::health::HealthApi;
 use duramen_metadata::cluster::Catalogue;
 use duramen_metadata::cluster::view::ClusterSnapshot;
 use duramen_model::{GroupId, NodeId};
+use duramen_observe::problem::{Problem, ProblemSubject, Reason};
 use duramen_ops::settings::Settings;
-use duramen_supervision::{State, TreeHandle, TreeStatus};
-use problems::NodeHealthProblems;
+use duramen_supervision::{State, TreeHandle};
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::sync::Arc;
@@ -89,63 +87,57 @@ impl HealthCheck {
         behind
     }
 
-    fn local_problems(&self) -> NodeHealthProblems {
+    fn own_problems(&self) -> Vec<Problem> {
         let view = &self.groups.view;
-        let mut problems = NodeHealthProblems {
-            is_disk_full: self.space.is_full(),
-            is_time_disputed: view.live.time.is_disputed(),
-            is_disk_stalled: view.live.conditions.own().is_disk_stalled,
-            // An access policy that the node has yet to learn is not broken. It is reported as a cluster problem.
-            is_policy_broken: view.gate.rejects_all().is_some() && view.gate.waits_for().is_none(),
-            damaged: self.checker.facts().into_iter().map(|damage| damage.partition).collect(),
-            ..NodeHealthProblems::default()
-        };
+        // An access policy that the node has yet to learn is not broken. It is reported as a cluster problem.
+        let is_policy_broken = view.gate.rejects_all().is_some() && view.gate.waits_for().is_none();
+        let mut found = of_node([
+            (Reason::DiskFull, self.space.is_full()),
+            (Reason::TimeDisputed, view.live.time.is_disputed()),
+            (Reason::PolicyUnknown, is_policy_broken),
+        ]);
+        found.extend(problems::stalled_disk(&view.live));
+        found.extend(self.checker.problems());
         for (_, _, local) in self.partitions.all() {
-            problems.is_disk_full |= local.started().is_some_and(|started| {
-                matches!(&*started.handle.published().phase(), Phase::Full { .. })
-            });
-            match local.state().0 {
-                PartitionState::Quarantined => problems.quarantined.push(local.plan.name()),
-                PartitionState::Serving => {}
-                // Skip a topic that is being restored, because clients cannot use it yet.
-                _ if local.is_hidden() => {}
-                _ => problems.not_running.push(local.plan.name()),
-            }
+            let problem = problems::of_replica(|| local.plan.name(), local.state());
+            // A topic that is being restored need not run, because clients cannot use it yet.
+            let counts = |it: &Problem| {
+                !local.is_hidden() || matches!(it.reason, Reason::Quarantined | Reason::DiskFull)
+            };
+            found.extend(problem.filter(counts));
         }
-        match self.groups.controller.get().map(|controller| controller.state().0) {
-            None | Some(PartitionState::Serving) => {}
-            Some(PartitionState::Quarantined) => {
-                problems.quarantined.push(CONTROLLER_REPLICA.into());
-            }
-            Some(_) => problems.not_running.push(CONTROLLER_REPLICA.into()),
-        }
-        let is_controller_reported = problems.quarantined.iter().any(|it| it == CONTROLLER_REPLICA);
+        let controller = self.groups.controller.get();
+        let controller = controller
+            .and_then(|it| problems::of_replica(|| CONTROLLER_REPLICA.into(), it.state()));
+        let is_controller_reported =
+            controller.as_ref().is_some_and(|it| it.reason == Reason::Quarantined);
+        found.extend(controller);
         for component in &self.tree.status().children {
             match component.path.name() {
                 "frontends" => {
                     let down =
                         component.children.iter().filter(|it| !matches!(it.state, State::Running));
-                    problems.ports_out_of_service = down.map(|it| it.path.name().into()).collect();
+                    found.extend(down.map(|port| failed_port(port.path.name())));
                 }
                 "controller" if is_controller_reported => {}
                 name if NEEDED_ACTORS.contains(&name) => {
-                    find_quarantined(component, &mut problems.actors_out_of_service);
+                    found.extend(problems::quarantined_in(component))
                 }
                 _ => {}
             }
         }
-        problems
+        found
     }
 
     /// Returns the problems that another member last reported about itself.
-    fn reported_problems_of(&self, node: NodeId) -> NodeHealthProblems {
+    fn reported_problems_of(&self, node: NodeId) -> Vec<Problem> {
         let condition = self.groups.view.live.conditions.of(node);
-        NodeHealthProblems {
-            is_disk_full: condition.is_disk_full,
-            is_disk_stalled: condition.is_disk_stalled,
-            ports_out_of_service: condition.ports_out_of_service.iter().cloned().collect(),
-            ..NodeHealthProblems::default()
-        }
+        let mut found = of_node([
+            (Reason::DiskFull, condition.is_disk_full),
+            (Reason::DiskStalled, condition.is_disk_stalled),
+        ]);
+        found.extend(condition.ports_out_of_service.iter().map(|port| failed_port(port)));
+        found
     }
 }
 
@@ -163,25 +155,25 @@ impl HealthApi for HealthCheck {
         let mut problems = Vec::new();
         // Skip an unreachable member. It is already reported as a cluster problem, and its last report is stale.
         for node in snapshot.reachable_nodes() {
-            let mut sickness = if Some(node) == me {
-                self.local_problems()
+            let mut found = if Some(node) == me {
+                self.own_problems()
             } else {
                 self.reported_problems_of(node)
             };
-            sickness.behind = behind.remove(&node).unwrap_or_default();
-            problems.extend(sickness.problems(node, &catalogue.node_name(node)));
+            let lagging = behind.remove(&node).into_iter().flatten().map(ProblemSubject::Partition);
+            found.extend(lagging.map(|replica| Problem::new(Reason::Behind, replica, "")));
+            problems.extend(causes::by_cause(node, &catalogue.node_name(node), &found));
         }
         problems
     }
 }
 
-/// Adds the paths of the topmost quarantined components in the subtree `component` to `found`.
-fn find_quarantined(component: &TreeStatus, found: &mut Vec<String>) {
-    if matches!(component.state, State::Quarantined { .. }) {
-        found.push(component.path.to_string());
-        return;
-    }
-    for child in &component.children {
-        find_quarantined(child, found);
-    }
+/// Returns a problem of the whole node for each reason that holds.
+fn of_node<const N: usize>(reasons: [(Reason, bool); N]) -> Vec<Problem> {
+    let holding = reasons.into_iter().filter(|(_, holds)| *holds);
+    holding.map(|(reason, _)| Problem::new(reason, ProblemSubject::ThisNode, "")).collect()
+}
+
+fn failed_port(name: &str) -> Problem {
+    Problem::new(Reason::PortOutOfService, ProblemSubject::Component(name.into()), "")
 }

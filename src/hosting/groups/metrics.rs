@@ -16,9 +16,9 @@ use duramen_api::lag::{
     LOOK_INTERVAL, LagHistoryApi, OffsetTimestampCache,
 };
 use duramen_model::{Clock, Timestamp, TopicName};
-use duramen_observe::alerts::Condition;
 use duramen_observe::metrics::catalogue as of;
 use duramen_observe::metrics::{Counter, Snapshot};
+use duramen_observe::problem::Problem;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -169,9 +169,9 @@ impl GroupMetrics {
         self.latest.store(Arc::new(gathered));
     }
 
-    /// Returns an alert condition for each stuck group.
-    pub fn conditions(&self) -> Vec<Condition> {
-        self.latest.load().alerts.values().map(|alert| alert.condition.clone()).collect()
+    /// Returns a problem for each stuck group.
+    pub fn problems(&self) -> Vec<Problem> {
+        self.latest.load().alerts.values().map(|alert| alert.problem.clone()).collect()
     }
 
     /// Returns a human-readable count of groups and members, or `None` if there are no groups.
@@ -240,7 +240,7 @@ impl GroupMetricsSnapshot {
                 Some(GroupTopicLagMetrics {
                     group: group.into(),
                     topic: same[0].topic_partition.topic.clone(),
-lag: lag::total_lag(same),
+                    lag: lag::total_lag(same),
                     unread,
                     oldest_unread_age: lag::oldest(same, wall)
                         .or((unread == 0).then_some(Duration::ZERO)),
@@ -424,7 +424,7 @@ mod tests {
             rebalanced_because: String::new(),
             rebalances_for: None,
             last_exit: None,
-resets: 0,
+            resets: 0,
             members: vec![member],
         }
     }
@@ -526,7 +526,7 @@ resets: 0,
                     &mut OffsetTimestampCache::default(),
                 )
                 .await;
-            alerts.push(metrics.conditions().len());
+            alerts.push(metrics.problems().len());
             clock.advance(ALERT_AFTER / 2);
         }
         assert_eq!(alerts, [0, 0, 1, 0, 0]);

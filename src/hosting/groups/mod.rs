@@ -19,20 +19,21 @@ use duramen_api::groups::{
     CallerPermissions, GroupError, GroupFuture, GroupRequest, GroupResponse, GroupsApi,
     ListedGroup, RestoredGroupOffsets, TopicPartition,
 };
-use duramen_api::partition::{LeaderHint, PartitionApi};
+use duramen_api::partition::PartitionApi;
 use duramen_api::topics::TopicsApi;
 use duramen_api::transactions::{PendingOffsetsOwner, TxnOffsetsRequest};
 use duramen_frontends::peers::connection_pool::PeerConnectionPool;
+use duramen_frontends::peers::router::Route;
 use duramen_metadata::access::{Action, Named};
 use duramen_metadata::cluster::{Catalogue, Topic};
 use duramen_model::{Clock, GroupId, NodeId, Term, TopicId, TopicName};
 use duramen_services::groups::SERVICE;
 use duramen_services::groups::{
     ClusterTopicsSnapshot, GroupCoordinatorOptions, GroupCoordinatorRequest,
-    GroupCoordinatorResponse, GroupCoordinatorState, NAMES, PARTITIONS, TopicLookup,
+    GroupCoordinatorResponse, GroupCoordinatorState, NAMES, PARTITIONS, TopicIds, TopicLookup,
     TopicMetadataVersion, partition_of_group,
 };
-use duramen_services::host::{ServiceHandle, ServiceUnavailable};
+use duramen_services::host::ServiceHandle;
 use duramen_supervision::Supervisor;
 use futures_util::future::join_all;
 use slog::Logger;
@@ -74,15 +75,15 @@ enum LeadershipCheckMode {
 }
 
 impl LeadershipCheckMode {
-    async fn send_request(
+    async fn call<T: TryFrom<GroupCoordinatorResponse>>(
         self,
         host: &ServiceHandle<GroupCoordinatorState>,
         request: GroupCoordinatorRequest,
-    ) -> Result<GroupCoordinatorResponse, ServiceUnavailable> {
-        match self {
-            Self::Needed => host.request(request).await,
-            Self::Skipped => host.request_hint(request).await,
-        }
+    ) -> Result<T, GroupError> {
+        Ok(match self {
+            Self::Needed => host.call(request).await?,
+            Self::Skipped => host.call_hint(request).await?,
+        })
     }
 }
 
@@ -227,13 +228,12 @@ impl LocalGroupCoordinators {
     ) -> Option<Vec<(ListedGroup, GroupType)>> {
         let SharedGroupCoordinatorsState { topics, hosts, .. } = &*self.0;
         if let Some(coordinator) = hosts.get(topic, partition)
-            && let Ok(GroupCoordinatorResponse::Groups(groups)) =
-                confirmation.send_request(&coordinator, GroupCoordinatorRequest::List).await
+            && let Ok(groups) = confirmation.call(&coordinator, GroupCoordinatorRequest::List).await
         {
             return Some(groups);
         }
-        let (leader, _) = topics.groups.view.leader(GroupId::partition_of(topic, partition));
-        (leader.is_some() && leader != topics.control().node()).then(Vec::new)
+        let route = topics.groups.view.route(GroupId::partition_of(topic, partition));
+        matches!(route, Route::Remote(_)).then(Vec::new)
     }
 
     /// Returns the error to report if this node cannot find a group coordinator and retrying would not help. Returns
@@ -259,6 +259,11 @@ impl LocalGroupCoordinators {
         Some((name.clone(), topic.id, partition_of_group(group, partitions)))
     }
 
+    fn route(&self, group: &str) -> Route {
+        let Some((_, topic, partition)) = self.partition_of(group) else { return Route::NoLeader };
+        self.0.topics.groups.view.route(GroupId::partition_of(topic, partition))
+    }
+
     /// Returns a handle to the local coordinator for `group`. Fails if this node cannot currently coordinate the group.
     fn host_of(&self, group: &str) -> Result<ServiceHandle<GroupCoordinatorState>, GroupError> {
         let Some((_, topic, partition)) = self.partition_of(group) else {
@@ -269,9 +274,10 @@ impl LocalGroupCoordinators {
             return Ok(host);
         }
         // Reject the request until the catalogue is current, because the coordinator would treat new topics as deleted.
-        Err(match self.coordinator(group) {
-            node if node.is_some() && node == self.0.topics.control().node() => GroupError::Loading,
-            _ => GroupError::NotCoordinator,
+        Err(if self.route(group) == Route::Here {
+            GroupError::Loading
+        } else {
+            GroupError::NotCoordinator
         })
     }
 
@@ -280,9 +286,8 @@ impl LocalGroupCoordinators {
         let SharedGroupCoordinatorsState { topics, hosts, .. } = &*self.0;
         let Some((name, topic, partition)) = self.partition_of(group) else { return false };
         let leads = topics.partitions.get(name.as_str(), partition).and_then(|here| here.leads());
-        let is_me = |leader: LeaderHint| Some(leader.node) == topics.control().node();
         (leads.is_none() || hosts.get(topic, partition).is_none())
-            && topics.leader(name.as_str(), partition).is_some_and(is_me)
+            && topics.groups.view.route(GroupId::partition_of(topic, partition)) == Route::Here
     }
 
     /// Like [`LocalGroupCoordinators::host_of`], but waits briefly if the coordinator is still starting. librdkafka's
@@ -304,12 +309,18 @@ impl LocalGroupCoordinators {
         self.host_of(group)
     }
 
-    /// Returns `NotCoordinator` once the group's new coordinator is known, so that the client's next lookup finds it.
-    async fn not_coordinator(&self, group: &str) -> GroupError {
-        if let Some((_, topic, partition)) = self.partition_of(group) {
+    /// Delays `NotCoordinator` until the group's new coordinator is known, so that the client's next lookup finds it.
+    async fn after_election<T>(
+        &self,
+        group: &str,
+        called: Result<T, GroupError>,
+    ) -> Result<T, GroupError> {
+        if matches!(called, Err(GroupError::NotCoordinator))
+            && let Some((_, topic, partition)) = self.partition_of(group)
+        {
             self.0.hosts.until_elected(topic, partition).await;
         }
-        GroupError::NotCoordinator
+        called
     }
 
     fn call_coordinator(
@@ -330,13 +341,7 @@ impl LocalGroupCoordinators {
                     ConfirmedCatalogue::wait_within(this.0.topics.control(), LOADING_TIMEOUT).await;
             }
             let request = GroupCoordinatorRequest::Group { group: group.clone(), request, by };
-            match confirmation.send_request(&coordinator, request).await {
-                Ok(GroupCoordinatorResponse::Group(response)) => response,
-                Ok(_) | Err(ServiceUnavailable::NotLeader | ServiceUnavailable::Interrupted) => {
-                    Err(this.not_coordinator(&group).await)
-                }
-                Err(ServiceUnavailable::Busy) => Err(GroupError::Loading),
-            }
+            this.after_election(&group, confirmation.call(&coordinator, request).await).await?
         })
     }
 }
@@ -372,15 +377,7 @@ impl GroupsApi for LocalGroupCoordinators {
             by.as_ref().map_or(Ok(()), |by| by.check_named(action, Named::Group, group));
         let coordinator = permitted.and_then(|()| self.host_of(group));
         let request = GroupCoordinatorRequest::Transactional(group.to_owned(), request, by);
-        Box::pin(async move {
-            match coordinator?.request(request).await {
-                Ok(GroupCoordinatorResponse::Transactional(response)) => response,
-                Ok(_) | Err(ServiceUnavailable::NotLeader | ServiceUnavailable::Interrupted) => {
-                    Err(GroupError::NotCoordinator)
-                }
-                Err(ServiceUnavailable::Busy) => Err(GroupError::Loading),
-            }
-        })
+        Box::pin(async move { coordinator?.call(request).await? })
     }
 
     fn highest_offset(
@@ -394,10 +391,7 @@ impl GroupsApi for LocalGroupCoordinators {
             self.topic(&catalogue).and_then(|(_, own)| self.0.hosts.get(own.id, coordinator));
         Box::pin(async move {
             let host = host.ok_or(GroupError::NotCoordinator)?;
-            match host.request(GroupCoordinatorRequest::HighestOffset(topic, at)).await {
-                Ok(GroupCoordinatorResponse::HighestOffset(offset)) => Ok(offset),
-                _ => Err(GroupError::NotCoordinator),
-            }
+            Ok(host.call(GroupCoordinatorRequest::HighestOffset(topic, at)).await?)
         })
     }
 
@@ -406,10 +400,9 @@ impl GroupsApi for LocalGroupCoordinators {
         Box::pin(async move {
             let mut all = Vec::new();
             for host in hosts {
-                let request = host.request_hint(GroupCoordinatorRequest::ListPending);
-                let response = timeout(LOADING_TIMEOUT, request).await;
-                if let Ok(Ok(GroupCoordinatorResponse::Pending(owners))) = response {
-                    all.extend(owners);
+                let owners = host.call_hint::<Vec<_>>(GroupCoordinatorRequest::ListPending);
+                if let Ok(Ok(mut owners)) = timeout(LOADING_TIMEOUT, owners).await {
+                    all.append(&mut owners);
                 }
             }
             Ok(all)
@@ -420,13 +413,8 @@ impl GroupsApi for LocalGroupCoordinators {
         let coordinator = self.host_of(group);
         let request = GroupCoordinatorRequest::Restore(group.into(), offsets);
         Box::pin(async move {
-            match coordinator?.request(request).await {
-                Ok(GroupCoordinatorResponse::Group(response)) => response.map(drop),
-                Ok(_) | Err(ServiceUnavailable::NotLeader | ServiceUnavailable::Interrupted) => {
-                    Err(GroupError::NotCoordinator)
-                }
-                Err(ServiceUnavailable::Busy) => Err(GroupError::Loading),
-            }
+            let response: Result<GroupResponse, GroupError> = coordinator?.call(request).await?;
+            response.map(drop)
         })
     }
 
@@ -453,14 +441,8 @@ impl GroupsApi for LocalGroupCoordinators {
         let group = group.to_owned();
         let request = GroupCoordinatorRequest::Consumer { group: group.clone(), request, by };
         Box::pin(async move {
-            let coordinator = coordinator?;
-            match coordinator.request(request).await {
-                Ok(GroupCoordinatorResponse::Consumer(response)) => response,
-                Ok(_) | Err(ServiceUnavailable::NotLeader | ServiceUnavailable::Interrupted) => {
-                    Err(this.not_coordinator(&group).await.into())
-                }
-                Err(ServiceUnavailable::Busy) => Err(GroupError::Loading.into()),
-            }
+            let called = LeadershipCheckMode::Needed.call(&coordinator?, request).await;
+            this.after_election(&group, called).await?
         })
     }
 
@@ -515,8 +497,8 @@ impl GroupsApi for LocalGroupCoordinators {
     }
 
     fn coordinator(&self, group: &str) -> Option<NodeId> {
-        let (name, _, partition) = self.partition_of(group)?;
-        self.0.topics.leader(name.as_str(), partition).map(|leader| leader.node)
+        let (_, topic, partition) = self.partition_of(group)?;
+        self.0.topics.groups.view.leader(GroupId::partition_of(topic, partition)).node
     }
 }
 
@@ -529,8 +511,10 @@ impl TopicLookup for NodeTopicService {
         known.rebuild_if_changed(&self.control().catalogue_with_restoring())
     }
 
-    fn id_of(&self, name: &TopicName) -> Option<TopicId> {
-        self.control().catalogue_with_restoring().topics.get(name).map(|topic| topic.id)
+    fn find(&self, name: &TopicName) -> TopicIds {
+        let catalogue = self.control().catalogue_with_restoring();
+        let current = catalogue.topics.get(name).map(|topic| topic.id);
+        TopicIds { current, newest: TopicId(catalogue.last_topic) }
     }
 
     fn version(&self) -> TopicMetadataVersion {

@@ -5,12 +5,11 @@ use duramen_api::groups::share::{
     RelayError, RelayedShareRequest, RelayedShareResponse, ShareGroupError, ShareGroupRequest,
     ShareGroupResponse,
 };
-use duramen_api::groups::{CallerPermissions, GroupError, GroupsApi};
-use duramen_api::topics::TopicsApi;
+use duramen_api::groups::{CallerPermissions, GroupError};
+use duramen_frontends::peers::router::Route;
 use duramen_metadata::access::{Action, Named};
-use duramen_model::NodeId;
-use duramen_services::groups::{GroupCoordinatorRequest, GroupCoordinatorResponse};
-use duramen_services::host::ServiceUnavailable;
+use duramen_model::GroupId;
+use duramen_services::groups::GroupCoordinatorRequest;
 use futures_util::future::try_join_all;
 
 impl LocalGroupCoordinators {
@@ -28,16 +27,7 @@ impl LocalGroupCoordinators {
         };
         by.iter().try_for_each(|by| by.check_named(action, Named::Group, &group))?;
         let coordinator = self.host_of(&group)?;
-        match confirmation
-            .send_request(&coordinator, GroupCoordinatorRequest::Share(group, request, by))
-            .await
-        {
-            Ok(GroupCoordinatorResponse::Share(response)) => response,
-            Ok(_) | Err(ServiceUnavailable::NotLeader | ServiceUnavailable::Interrupted) => {
-                Err(GroupError::NotCoordinator.into())
-            }
-            Err(ServiceUnavailable::Busy) => Err(GroupError::Loading.into()),
-        }
+        confirmation.call(&coordinator, GroupCoordinatorRequest::Share(group, request, by)).await?
     }
 
     pub(super) async fn relay_request(
@@ -48,41 +38,37 @@ impl LocalGroupCoordinators {
         if request == RelayedShareRequest::Configured(None) {
             return self.list_configured_groups().await;
         }
-        let coordinator = self.coordinator(&group);
-        self.relay_to_node(coordinator, group, request).await
+        self.relay_along(self.route(&group), group, request).await
     }
 
-    async fn relay_to_node(
+    async fn relay_along(
         &self,
-        node: Option<NodeId>,
+        route: Route,
         group: String,
         request: RelayedShareRequest,
     ) -> Result<RelayedShareResponse, RelayError> {
         let SharedGroupCoordinatorsState { topics, links, .. } = &*self.0;
-        let node = node.ok_or_else(|| self.permanent_error().unwrap_or(GroupError::Loading))?;
-        if topics.control().node() == Some(node) {
-            return self.clone().handle_relayed_locally(group, request).await;
+        match route {
+            Route::Here => self.clone().handle_relayed_locally(group, request).await,
+            Route::Remote(leader) => {
+                topics.client_for_node(leader.node, links).send_share_request(group, &request).await
+            }
+            Route::NoLeader => Err(self.permanent_error().unwrap_or(GroupError::Loading).into()),
         }
-        topics.client_for_node(node, links).send_share_request(group, &request).await
     }
 
     /// Asks all coordinators for the names of the groups that have their own settings.
     async fn list_configured_groups(&self) -> Result<RelayedShareResponse, RelayError> {
         let catalogue = self.0.topics.control().catalogue();
-        let partitions = self.topic(&catalogue).into_iter().flat_map(|(name, topic)| {
-            (0..topic.partitions.len() as u32).map(move |partition| (name, partition))
-        });
-        let requests: Vec<_> = partitions
-            .map(|(name, partition)| {
-                let leader =
-                    self.0.topics.leader(name.as_str(), partition).map(|leader| leader.node);
-                self.relay_to_node(
-                    leader,
-                    String::new(),
-                    RelayedShareRequest::Configured(Some(partition)),
-                )
-            })
-            .collect();
+        let mut requests = Vec::new();
+        if let Some((_, topic)) = self.topic(&catalogue) {
+            requests.extend((0..topic.partitions.len() as u32).map(|partition| {
+                let route =
+                    self.0.topics.groups.view.route(GroupId::partition_of(topic.id, partition));
+                let request = RelayedShareRequest::Configured(Some(partition));
+                self.relay_along(route, String::new(), request)
+            }));
+        }
         let mut all = Vec::new();
         for response in try_join_all(requests).await? {
             let RelayedShareResponse::Names(names) = response else {
@@ -108,9 +94,7 @@ impl LocalGroupCoordinators {
             }
             _ => self.host_of(&group)?,
         };
-        match coordinator.request(GroupCoordinatorRequest::Relayed(group, request)).await {
-            Ok(GroupCoordinatorResponse::Relayed(response)) => response,
-            _ => Err(RelayError::Unavailable),
-        }
+        let response = coordinator.call(GroupCoordinatorRequest::Relayed(group, request)).await;
+        response.unwrap_or(Err(RelayError::Unavailable))
     }
 }

@@ -2,7 +2,7 @@
 
 use duramen_api::groups::MemberDepartureReason;
 use duramen_api::lag::{self, GroupDiagnosis, GroupDiagnosisKind};
-use duramen_observe::alerts::{AlertSubject, Condition, STUCK_GROUP};
+use duramen_observe::problem::{Problem, ProblemSubject, Reason};
 use std::time::Duration;
 
 /// The time for which a member must be stuck before an alert is raised. Some clients commit only once a minute.
@@ -24,7 +24,7 @@ pub(crate) struct LastGroupActivity {
 /// The state of an active `stuck_group` alert for one consumer group.
 #[derive(Debug, Clone)]
 pub(crate) struct StuckGroupAlert {
-    pub condition: Condition,
+    pub problem: Problem,
     /// The monotonic time since which records have been waiting without an offset commit.
     stuck_since: Duration,
     /// Whether the stuck member has dropped out and left the group empty.
@@ -60,15 +60,15 @@ impl StuckGroupAlert {
                 }
                 _ => return None,
             };
-            let condition = Condition {
-                kind: STUCK_GROUP,
-                subject: format!("group/{name}"),
+            let problem = Problem {
+                reason: Reason::StuckGroup,
+                subject: ProblemSubject::Group(name.into()),
+                since: Some(now.saturating_sub(stuck_since)),
                 sentence: format!("group {name}: {}", diagnosis.sentence),
                 advice: format!("duramen explain group {}", lag::quoted(name)),
-                culprits: vec![AlertSubject::Group(name.into())],
             };
             Some(Self {
-                condition,
+                problem,
                 stuck_since,
                 has_dropped_out: diagnosis.kind == GroupDiagnosisKind::NoMembers,
             })

@@ -3,7 +3,7 @@
 use duramen_api::lag::quoted;
 use duramen_api::queue::{DEAD_SUFFIX, QueueStatus};
 use duramen_model::TopicName;
-use duramen_observe::alerts::{AlertSubject, Condition, DEAD_LETTERS};
+use duramen_observe::problem::{Problem, ProblemSubject, Reason};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -54,8 +54,8 @@ impl DeadLetterTracker {
         }
     }
 
-    /// Returns an alert condition for each queue with new dead letters.
-    pub fn conditions(&self) -> Vec<Condition> {
+    /// Returns a problem for each queue with new dead letters.
+    pub fn problems(&self) -> Vec<Problem> {
         let mut queues = BTreeMap::<&str, (usize, bool)>::new();
         for ((queue, _), watched) in &self.0 {
             let (count, has_new) = queues.entry(queue).or_default();
@@ -63,16 +63,16 @@ impl DeadLetterTracker {
             *has_new |= watched.increased_at.is_some();
         }
         let with_new = queues.into_iter().filter(|(_, (_, has_new))| *has_new);
-        let conditions = with_new.map(|(queue, (count, _))| Condition {
-            kind: DEAD_LETTERS,
-            subject: format!("queue/{queue}"),
+        let problems = with_new.map(|(queue, (count, _))| Problem {
+            reason: Reason::DeadLetters,
+            subject: ProblemSubject::Queue(queue.into()),
+            since: None,
             sentence: format!(
                 "{queue} has new dead letters; the shards that this node leads hold {count}"
             ),
             advice: format!("duramen explain queue {}", quoted(queue)),
-            culprits: vec![AlertSubject::Queue(queue.into())],
         });
-        conditions.collect()
+        problems.collect()
     }
 }
 
@@ -97,7 +97,7 @@ mod tests {
             let before = std::mem::take(&mut known);
             let namespace = TopicName::new("n").unwrap();
             known.add(&before, &namespace, &shards, Duration::from_secs(second));
-            known.conditions().into_iter().map(|one| one.subject).collect::<Vec<_>>()
+            known.problems().into_iter().map(|one| one.subject.to_string()).collect::<Vec<_>>()
         };
         assert_eq!(look(0, 3, 900), [""; 0], "they were there before");
         assert_eq!(look(5, 4, 905), ["queue/n/mail"]);
@@ -124,8 +124,7 @@ mod tests {
         let namespace = TopicName::new("n").unwrap();
         let mut known = DeadLetterTracker::default();
         known.add(&DeadLetterTracker::default(), &namespace, &[Some(queues)], Duration::ZERO);
-        let culprits: Vec<_> =
-            known.conditions().into_iter().flat_map(|one| one.culprits).collect();
-        assert_eq!(culprits, [AlertSubject::Queue("n/young".into())]);
+        let subjects: Vec<_> = known.problems().into_iter().map(|one| one.subject).collect();
+        assert_eq!(subjects, [ProblemSubject::Queue("n/young".into())]);
     }
 }

@@ -9,9 +9,9 @@ use crate::hosting::queues::slow_shards::SlowQueueShards;
 use arc_swap::ArcSwap;
 use duramen_api::queue::{DEAD_SUFFIX, QueueApi, QueueStatus};
 use duramen_model::TopicName;
-use duramen_observe::alerts::Condition;
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;
+use duramen_observe::problem::Problem;
 use futures_util::future::join_all;
 use std::cmp::Reverse;
 use std::sync::{Arc, OnceLock};
@@ -75,9 +75,9 @@ impl QueueMetrics {
         }
     }
 
-    /// Returns an alert condition for each queue with new dead letters.
-    pub fn conditions(&self) -> Vec<Condition> {
-        self.dead_letters.load().conditions()
+    /// Returns a problem for each queue with new dead letters.
+    pub fn problems(&self) -> Vec<Problem> {
+        self.dead_letters.load().problems()
     }
 
     /// Adds the metrics to a snapshot.

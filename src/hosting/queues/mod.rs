@@ -11,7 +11,6 @@ mod results;
 mod slow_shards;
 
 use super::hosts::{CreateServiceTopicError, PerPartitionServiceActors, ServiceActorPlacement};
-use super::leader_wait::LeaderChangeWaiter;
 use crate::hosting::queues::metrics::QueueMetrics;
 use crate::replicas::topics::NodeTopicService;
 use crate::tree::task;
@@ -26,6 +25,7 @@ use duramen_api::queue::{
 };
 use duramen_api::topics::TopicsApi;
 use duramen_frontends::net::response_memory::ResponseMemory;
+use duramen_frontends::peers::router::{Attempt, Route, at_leader};
 use duramen_frontends::route::PartitionRouter;
 use duramen_metadata::cluster::{Catalogue, Command, INTERNAL_REPLICATION_MIN, OnBehalf, Topic};
 use duramen_model::memory::MemoryPool;
@@ -35,6 +35,7 @@ use duramen_services::queue::{
     PurgeOrRedriveCursor, QueueShard, QueueShardRequest, QueueShardResponse, RecentMessageCache,
 };
 use duramen_supervision::Supervisor;
+use futures_util::future::try_join_all;
 use headroom::QueueDiskReserve;
 use parking_lot::Mutex;
 use results::JobResultDeliveryTask;
@@ -44,6 +45,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
+/// The maximum time that the creation of a namespace waits for its shards. The request usually times out sooner.
+const START_WAIT_MAX: Duration = Duration::from_secs(60);
 /// The interval at which the leader of a draining queue shard checks whether the shard is empty.
 const RETIRE_INTERVAL: Duration = Duration::from_millis(500);
 /// The maximum time to wait for a newly created queue namespace to become usable. It exceeds the time for which
@@ -164,14 +167,14 @@ impl WorkQueueService {
         });
     }
 
-    async fn call_shard(
+    async fn call_shard<T: TryFrom<QueueShardResponse>>(
         &self,
         at: QueueShardKey,
         request: QueueShardRequest,
-    ) -> Result<QueueShardResponse, QueueError> {
+    ) -> Result<T, QueueError> {
         let host = self.hosts.get(at.0, at.1).ok_or(QueueError::Busy)?;
         let is_enqueue = matches!(request, QueueShardRequest::Enqueue(..));
-        host.request(request).await.map_err(|error| match error {
+        host.call(request).await.map_err(|error| match error {
             ServiceUnavailable::Interrupted if is_enqueue => QueueError::Interrupted,
             _ => QueueError::Busy,
         })
@@ -181,10 +184,7 @@ impl WorkQueueService {
     /// Raft group.
     pub async fn queues_hint(&self, namespace: &Namespace, shard: u32) -> Option<Vec<QueueStatus>> {
         let host = self.hosts.get(TopicId(namespace.id), shard)?;
-        match host.request_hint(QueueShardRequest::Queues).await {
-            Ok(QueueShardResponse::Queues(queues)) => Some(queues),
-            _ => None,
-        }
+        host.call_hint(QueueShardRequest::Queues).await.ok()
     }
 
     /// Retires each queue shard that a resize has left draining, once it is empty. Only shards led by this node are
@@ -201,7 +201,7 @@ impl WorkQueueService {
                 let generation = shards.generation;
                 let sealed =
                     self.call_shard((topic, shard), QueueShardRequest::Seal(generation)).await;
-                if matches!(sealed, Ok(QueueShardResponse::Sealed(true))) {
+                if matches!(sealed, Ok(true)) {
                     // If retiring the shard fails, the next iteration retries.
                     let _ = control.change(Command::RetireShard { topic, shard, generation }).await;
                 }
@@ -242,15 +242,18 @@ impl WorkQueueService {
     /// Waits until each of a namespace's shards has a leader, and returns the namespace.
     async fn wait_until_started(&self, name: &TopicName) -> Result<Namespace, QueueError> {
         let namespace = self.namespace(name.as_str())?;
-        for shard in 0..namespace.shards.active {
-            let group = GroupId::partition_of(TopicId(namespace.id), shard);
-            let mut wait = LeaderChangeWaiter::new(&self.topics);
-            while self.remote_leader(&namespace, shard).is_none()
-                && self.queues(&namespace, shard).await.is_err()
-            {
-                wait.next_attempt(Some(group)).await;
-            }
-        }
+        let shards = (0..namespace.shards.active).map(|shard| {
+            let namespace = &namespace;
+            let group = move || Some(GroupId::partition_of(TopicId(namespace.id), shard));
+            at_leader(&self.topics.groups.view, group, START_WAIT_MAX, move |route| async move {
+                let started = match route {
+                    Route::Remote(_) => Ok(()),
+                    _ => self.queues(namespace, shard).await.map(drop),
+                };
+                Attempt::retry_if(started, Result::is_err)
+            })
+        });
+        try_join_all(shards).await?;
         Ok(namespace)
     }
 }
@@ -386,9 +389,10 @@ impl QueueApi for WorkQueueService {
     }
 
     fn remote_leader(&self, namespace: &Namespace, shard: u32) -> Option<LeaderHint> {
-        let leader = self.topics.leader(namespace.name.as_str(), shard)?;
-        let is_elsewhere = Some(leader.node) != self.topics.control().node();
-        Some(leader).filter(|leader| is_elsewhere && !leader.rpc_addr.is_empty())
+        match self.topics.groups.view.route(GroupId::partition_of(TopicId(namespace.id), shard)) {
+            Route::Remote(leader) if !leader.rpc_addr.is_empty() => Some(leader),
+            _ => None,
+        }
     }
 
     fn enqueue(
@@ -411,13 +415,7 @@ impl QueueApi for WorkQueueService {
                 return Err(QueueError::NotNow(format!("shard {shard} accepts no messages now")));
             }
             queues.disk_reserve.admit(&messages).await?;
-            match queues
-                .call_shard(at, QueueShardRequest::Enqueue(messages, shards.generation))
-                .await?
-            {
-                QueueShardResponse::Enqueued(enqueued) => enqueued,
-                _ => Err(QueueError::Busy),
-            }
+            queues.call_shard(at, QueueShardRequest::Enqueue(messages, shards.generation)).await?
         })
     }
 
@@ -433,17 +431,12 @@ impl QueueApi for WorkQueueService {
         let generation = namespace.shards.generation;
         Box::pin(async move {
             let waits = !dequeue.wait.is_zero();
-            let response = tokio::select! {
+            let leased = tokio::select! {
                 biased;
-                response = queues.call_shard(at, QueueShardRequest::Dequeue(dequeue)) => response?,
+                leased = queues.call_shard(at, QueueShardRequest::Dequeue(dequeue)) => leased?,
                 () = queues.wait_until_resized(&name, generation), if waits => return Ok(Vec::new()),
             };
-            match response {
-                QueueShardResponse::Leased(leased) => {
-                    queues.load_deliveries(at, leased, true).await
-                }
-                _ => Err(QueueError::Busy),
-            }
+            queues.load_deliveries(at, leased, true).await
         })
     }
 
@@ -455,12 +448,7 @@ impl QueueApi for WorkQueueService {
     ) -> QueueFuture<PeekReadyMessagesResponse> {
         let queues = self.clone();
         let at = (TopicId(namespace.id), shard);
-        Box::pin(async move {
-            match queues.call_shard(at, QueueShardRequest::Preview(preview)).await? {
-                QueueShardResponse::Previewed(offer) => Ok(offer),
-                _ => Err(QueueError::Busy),
-            }
-        })
+        Box::pin(async move { queues.call_shard(at, QueueShardRequest::Preview(preview)).await })
     }
 
     fn peek(
@@ -473,12 +461,8 @@ impl QueueApi for WorkQueueService {
         let queues = self.clone();
         let at = (TopicId(namespace.id), shard);
         Box::pin(async move {
-            match queues.call_shard(at, QueueShardRequest::Peek(queue, limit)).await? {
-                QueueShardResponse::Peeked(peeked) => {
-                    queues.load_deliveries(at, peeked, false).await
-                }
-                _ => Err(QueueError::Busy),
-            }
+            let peeked = queues.call_shard(at, QueueShardRequest::Peek(queue, limit)).await?;
+            queues.load_deliveries(at, peeked, false).await
         })
     }
 
@@ -492,27 +476,18 @@ impl QueueApi for WorkQueueService {
         let at = (TopicId(namespace.id), shard);
         Box::pin(async move {
             let has_results = messages.iter().any(|message| message.produce.is_some());
-            match queues.call_shard(at, QueueShardRequest::Settle(messages)).await? {
-                QueueShardResponse::Settled(settled) => {
-                    if has_results {
-                        queues.results_pending.notify_one();
-                    }
-                    settled
-                }
-                _ => Err(QueueError::Busy),
+            let settled = queues.call_shard(at, QueueShardRequest::Settle(messages)).await?;
+            if has_results {
+                queues.results_pending.notify_one();
             }
+            settled
         })
     }
 
     fn queues(&self, namespace: &Namespace, shard: u32) -> QueueFuture<Vec<QueueStatus>> {
         let queues = self.clone();
         let at = (TopicId(namespace.id), shard);
-        Box::pin(async move {
-            match queues.call_shard(at, QueueShardRequest::Queues).await? {
-                QueueShardResponse::Queues(queues) => Ok(queues),
-                _ => Err(QueueError::Busy),
-            }
-        })
+        Box::pin(async move { queues.call_shard(at, QueueShardRequest::Queues).await })
     }
 
     fn sweep(
@@ -528,12 +503,8 @@ impl QueueApi for WorkQueueService {
             let mut swept = 0;
             let mut next = Some(PurgeOrRedriveCursor::default());
             while let Some(cursor) = next {
-                let step = queues
-                    .call_shard(at, QueueShardRequest::Sweep(queue.clone(), sweep, cursor))
-                    .await?;
-                let QueueShardResponse::Swept(count, rest) = step else {
-                    return Err(QueueError::Busy);
-                };
+                let request = QueueShardRequest::Sweep(queue.clone(), sweep, cursor);
+                let (count, rest): (usize, _) = queues.call_shard(at, request).await?;
                 swept += count;
                 next = rest;
             }
@@ -545,11 +516,8 @@ impl QueueApi for WorkQueueService {
         let queues = self.clone();
         let at = shard_of(message.id);
         Box::pin(async move {
-            let QueueShardResponse::Shown(shown) =
-                queues.call_shard(at, QueueShardRequest::Show(message)).await?
-            else {
-                return Err(QueueError::Busy);
-            };
+            let shown: Result<(_, String), QueueError> =
+                queues.call_shard(at, QueueShardRequest::Show(message)).await?;
             let (shown, queue) = shown?;
             let delivery = queues.load_deliveries(at, vec![shown], false).await?.pop();
             Ok((delivery.ok_or(QueueError::Busy)?, queue))
@@ -560,10 +528,7 @@ impl QueueApi for WorkQueueService {
         let queues = self.clone();
         let at = shard_of(message.id);
         Box::pin(async move {
-            match queues.call_shard(at, QueueShardRequest::SweepMessage(message, sweep)).await? {
-                QueueShardResponse::MessageSwept(swept) => swept,
-                _ => Err(QueueError::Busy),
-            }
+            queues.call_shard(at, QueueShardRequest::SweepMessage(message, sweep)).await?
         })
     }
 
@@ -576,12 +541,8 @@ impl QueueApi for WorkQueueService {
         let queues = self.clone();
         let at = (TopicId(namespace.id), shard);
         Box::pin(async move {
-            match queues.call_shard(at, QueueShardRequest::List(list)).await? {
-                QueueShardResponse::Listed(listed, next) => {
-                    Ok((queues.load_deliveries(at, listed, false).await?, next))
-                }
-                _ => Err(QueueError::Busy),
-            }
+            let (listed, next) = queues.call_shard(at, QueueShardRequest::List(list)).await?;
+            Ok((queues.load_deliveries(at, listed, false).await?, next))
         })
     }
 }

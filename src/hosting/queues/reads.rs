@@ -53,7 +53,7 @@ impl WorkQueueService {
         }
         let is_unread = !undelivered.is_empty();
         if are_leased && is_unread {
-            self.call_shard(at, QueueShardRequest::Undelivered(undelivered)).await?;
+            self.call_shard::<()>(at, QueueShardRequest::Undelivered(undelivered)).await?;
         }
         if is_unread && deliveries.is_empty() { Err(QueueError::Busy) } else { Ok(deliveries) }
     }

@@ -17,8 +17,7 @@ use duramen_model::{Clock, Record, TopicId, TopicName, with_causes};
 use duramen_services::host::ServiceHandle;
 use duramen_services::queue::{
     JobResultDeliveryReport, JobResultRejectionCause, OutgoingJobResult, QueueShard,
-    QueueShardRequest, QueueShardResponse, REJECTED_RESULTS_QUEUE, RejectedJobResult,
-    ResultPartition,
+    QueueShardRequest, REJECTED_RESULTS_QUEUE, RejectedJobResult, ResultPartition,
 };
 use futures_util::future::join_all;
 use slog::{Logger, warn};
@@ -114,10 +113,13 @@ impl JobResultDeliveryTask {
         loop {
             let hosts = self.hosts.all();
             let responses =
-                join_all(hosts.iter().map(|host| host.request(QueueShardRequest::Targets))).await;
+                join_all(hosts.iter().map(|host| {
+                    host.call::<(u32, Vec<ResultPartition>)>(QueueShardRequest::Targets)
+                }))
+                .await;
             for (host, response) in hosts.into_iter().zip(responses) {
                 // An error means that another node leads the shard.
-                let Ok(QueueShardResponse::Targets(shard, targets)) = response else { continue };
+                let Ok((shard, targets)) = response else { continue };
                 for target in targets.into_iter().filter(|target| running.insert((shard, *target)))
                 {
                     let results = self.clone();
@@ -219,10 +221,7 @@ impl JobResultAppender {
             rejected,
             error: error.unwrap_or_default(),
         };
-        match self.host.request(QueueShardRequest::Appended(progress)).await {
-            Ok(QueueShardResponse::Outgoing(next)) => Some(next),
-            _ => None,
-        }
+        self.host.call(QueueShardRequest::Appended(progress)).await.ok()
     }
 
     /// Appends results in order, and returns how many were stored. An error describes only the first result. The

@@ -2,8 +2,7 @@
 //! would not notice: a dequeue skips a slow shard and still succeeds, while that shard's messages stay undelivered.
 
 use duramen_model::TopicName;
-use duramen_observe::alerts::kinds::SLOW_QUEUE_SHARD;
-use duramen_observe::alerts::{Part, Symptom};
+use duramen_observe::problem::{Problem, ProblemSubject, Reason};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,13 +26,14 @@ impl SlowQueueShards {
         }
     }
 
-    /// Returns a symptom for each queue shard that responded late recently, and removes all older entries.
-    pub fn symptoms(&self, now: Duration) -> Vec<Symptom> {
+    /// Returns a problem for each queue shard that responded late recently, and removes all older entries.
+    pub fn problems(&self, now: Duration) -> Vec<Problem> {
         let mut shards = self.0.lock();
         shards.retain(|_, late_at| now.saturating_sub(*late_at) < SLOW_PERIOD);
-        let symptoms = shards.keys().map(|(namespace, shard)| Symptom {
-            kind: &SLOW_QUEUE_SHARD,
-            part: Part::Partition(format!("{namespace}/{shard}")),
+        let problems = shards.keys().map(|(namespace, shard)| Problem {
+            reason: Reason::SlowQueueShard,
+            since: None,
+            subject: ProblemSubject::Partition(format!("{namespace}/{shard}")),
             sentence: format!(
                 "shard {shard} of the namespace {namespace} responds so late that most dequeues \
                  leave out its messages"
@@ -42,7 +42,7 @@ impl SlowQueueShards {
                 "`duramen topic describe {namespace}` names its leader; there: duramen explain node"
             ),
         });
-        symptoms.collect()
+        problems.collect()
     }
 }
 
@@ -55,13 +55,13 @@ mod tests {
         let namespace = TopicName::new("mail").unwrap();
         let shards = SlowQueueShards::default();
         let slow_at = |seconds| {
-            let symptoms = shards.symptoms(Duration::from_secs(seconds));
-            symptoms.into_iter().map(|symptom| symptom.part).collect::<Vec<_>>()
+            let problems = shards.problems(Duration::from_secs(seconds));
+            problems.into_iter().map(|problem| problem.subject).collect::<Vec<_>>()
         };
         shards.record_response(&namespace, 1, true, Duration::ZERO);
         shards.record_response(&namespace, 2, true, Duration::ZERO);
         shards.record_response(&namespace, 2, false, Duration::from_secs(1));
-        assert_eq!(slow_at(29), [Part::Partition("mail/1".into())]);
+        assert_eq!(slow_at(29), [ProblemSubject::Partition("mail/1".into())]);
         assert_eq!(slow_at(30), []);
     }
 }

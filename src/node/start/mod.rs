@@ -652,6 +652,7 @@ impl NodeStartupDeps {
             settings: Arc::clone(&self.settings),
             ports: self.ports.clone(),
             shards: metrics.shards.clone(),
+            rollback: Arc::clone(&self.partition_context.rollback),
             io_pool: Arc::clone(&metrics.io_pool),
             quotas: self.limits.quotas.clone(),
             space: Arc::clone(&metrics.space),

@@ -258,7 +258,11 @@ impl NodeStartupDeps {
             self.host_placement(&ActorThread::Control),
             topics.clone(),
         );
-        Some(Arc::new(SchemaRegistry::new(Arc::new(schemas), self.links.clone())))
+        Some(Arc::new(SchemaRegistry::new(
+            Arc::new(schemas),
+            topics.groups.view.clone(),
+            self.links.clone(),
+        )))
     }
 
     /// Starts the directory of user-registered services. Returns `None` on a mirror.

@@ -15,6 +15,7 @@ pub use view::{GroupEnvironment, GroupView, TargetMembers};
 
 use super::MembershipChange;
 use duramen_model::{NodeId, PeerMessage, ReplicaId};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// An action that the caller must carry out.
@@ -78,10 +79,14 @@ pub struct GroupPolicy {
 }
 
 impl GroupPolicy {
-    /// Takes the next step towards the target members and their preferred leader. `is_confirmed` says whether the last
-    /// [`PolicyEffect::ConfirmTargets`] has succeeded.
-    pub fn reconcile(&mut self, view: &GroupView<'_>, is_confirmed: bool) -> Vec<PolicyEffect> {
-        let mut effects = self.promotions.advance(view, is_confirmed);
+    /// Takes the next step towards the target members and their preferred leader. `confirmed_targets` is set once the
+    /// last [`PolicyEffect::ConfirmTargets`] has succeeded.
+    pub fn reconcile(
+        &mut self,
+        view: &GroupView<'_>,
+        confirmed_targets: Option<Arc<TargetMembers>>,
+    ) -> Vec<PolicyEffect> {
+        let mut effects = self.promotions.advance(view, confirmed_targets);
         effects.retain(|effect| match effect {
             PolicyEffect::Transfer(to, _) => self.transfers.may_hand_back(view, *to),
             _ => true,

@@ -1,7 +1,7 @@
 //! Decides when a leader promotes, adds or removes a member. [`reconcile`] plans the step. This state machine collects
 //! the evidence for it: responses within a [`CatchUpRound`], and a confirmation that the targets are current.
 
-use super::{GroupView, PolicyEffect, TransferReason};
+use super::{GroupView, PolicyEffect, TargetMembers, TransferReason};
 use crate::raft::reconcile::{LedGroup, MembershipReconcileAction, reconcile};
 use crate::raft::{CatchUpRound, MemberStep, ReplicaProgress, Role};
 use duramen_metadata::cluster::view::ReplicaCondition;
@@ -9,6 +9,7 @@ use duramen_metadata::cluster::zone_tolerance::VoterChange;
 use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{GroupId, PeerKind, PeerMessage, ReplicaId, Term};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 #[derive(Debug, Default)]
 pub struct Promotions {
@@ -36,7 +37,7 @@ impl Promotions {
     pub(super) fn advance(
         &mut self,
         view: &GroupView<'_>,
-        is_confirmed: bool,
+        confirmed_targets: Option<Arc<TargetMembers>>,
     ) -> Vec<PolicyEffect> {
         let mut effects = Vec::new();
         if !view.has_unreached_targets() {
@@ -49,7 +50,9 @@ impl Promotions {
             effects.push(PolicyEffect::Ping);
             Box::new(begin_round(view))
         });
-        match next_step(view, round, |change| view.env.must_wait(change)) {
+        let is_confirmed = confirmed_targets.is_some();
+        let targets = confirmed_targets.unwrap_or_else(|| view.env.targets());
+        match next_step(view, round, &targets, |change| view.env.must_wait(change)) {
             None => {}
             Some(MembershipReconcileAction::Transfer(to)) => {
                 effects.push(PolicyEffect::Transfer(to, TransferReason::Placement));
@@ -86,7 +89,7 @@ pub(super) fn has_possible_step(view: &GroupView<'_>) -> bool {
         round.record_response(member);
     }
     // A step that waits for the sake of zones counts too. It can become due without a change of the targets.
-    next_step(view, &round, |_| false).is_some()
+    next_step(view, &round, &view.env.targets(), |_| false).is_some()
 }
 
 fn begin_round(view: &GroupView<'_>) -> CatchUpRound {
@@ -98,6 +101,7 @@ fn begin_round(view: &GroupView<'_>) -> CatchUpRound {
 fn next_step(
     view: &GroupView<'_>,
     round: &CatchUpRound,
+    targets: &TargetMembers,
     must_wait: impl Fn(&VoterChange<'_>) -> bool,
 ) -> Option<MembershipReconcileAction> {
     // A member that the catalogue does not list yet must not be removed.
@@ -105,7 +109,6 @@ fn next_step(
         return None;
     }
     let members = view.raft.membership();
-    let targets = view.env.targets();
     let progress = view.raft.progress();
     let abandoned: Vec<_> =
         members.voters.iter().copied().filter(|voter| view.env.is_removed(voter.node())).collect();

@@ -12,9 +12,11 @@ use crate::log::batch::{self, BatchLimits};
 use crate::tree::task::blocking;
 use bytes::Bytes;
 use duramen_api::groups::TopicPartition;
+use duramen_frontends::peers::router::Route;
 use duramen_metadata::cluster::{Catalogue, GROUPS_SERVICE, Topic};
 use duramen_model::{GroupId, Offset, Record, Timestamp, with_causes};
 use duramen_services::recovery::RecoveryCorrections;
+use futures_util::future::try_join_all;
 use std::collections::BTreeSet;
 
 /// The services' input to the rebuild of one partition.
@@ -90,26 +92,25 @@ async fn highest_group_offset(
     else {
         return Ok(Offset(0));
     };
-    let mut highest: i64 = 0;
-    for coordinator in 0..groups.partitions.len() as u32 {
+    let lookups = (0..groups.partitions.len() as u32).map(|coordinator| async move {
         let group = GroupId::partition_of(groups.id, coordinator);
         let at = TopicPartition { topic: frozen.topic.clone(), partition: frozen.partition };
-        let offset = match deps.topics.groups.view.leader(group).0 {
-            None => Err("it has no leader".to_owned()),
-            Some(leader) if deps.control.node() == Some(leader) => {
+        let offset = match deps.topics.groups.view.route(group) {
+            Route::NoLeader => Err("it has no leader".to_owned()),
+            Route::Here => {
                 let offset = deps.groups.highest_offset(coordinator, topic, at).await;
                 offset.map_err(|error| error.to_string())
             }
-            Some(leader) => {
-                let client = deps.topics.client_for_node(leader, &deps.links);
+            Route::Remote(leader) => {
+                let client = deps.topics.client_for_node(leader.node, &deps.links);
                 let offset = client.highest_group_offset(coordinator, topic, at).await;
                 offset.map_err(|error| error.to_string())
             }
         };
-        let offset = offset.map_err(|error| {
+        offset.map_err(|error| {
             format!("cannot read the offsets in {}: {error}", frozen.catalogue.name_of(group))
-        })?;
-        highest = highest.max(offset);
-    }
+        })
+    });
+    let highest = try_join_all(lookups).await?.into_iter().fold(0, i64::max);
     Ok(Offset(highest.cast_unsigned()))
 }

@@ -27,9 +27,7 @@ fn kafka_clients_are_told_a_connected_leader_that_gossip_has_lost() {
         let view = follower.cluster();
         let catalogue = view.control.catalogue();
         let (group, _, _, placement) = catalogue.partitions().next().unwrap();
-        let (described, _) =
-            view.leader_with_majority(&view.snapshot(&catalogue), group, placement);
-        assert!(described.is_some());
+        assert!(view.leader(group).node.is_some());
         assert!(!view.lacks_majority(&catalogue, placement));
     });
 }

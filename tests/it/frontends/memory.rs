@@ -300,6 +300,7 @@ impl PartitionApi for MemoryPartition {
         &self,
         keys: &[Bytes],
         _: FreshOrStaleTopicMetadata,
+        _: &tokio::sync::Semaphore,
     ) -> Result<Vec<Option<(Offset, Record)>>, KeyValueRequestError> {
         let read = self.read_records(self.start_offset(), usize::MAX, usize::MAX).await;
         let records = read.map_err(KeyValueRequestError::Read)?;

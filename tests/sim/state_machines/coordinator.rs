@@ -16,7 +16,7 @@ use duramen_model::{TopicId, TopicName};
 use duramen_services::groups::{
     AssignableTopic, ClusterTopicsSnapshot, GroupCoordinatorOptions,
     GroupCoordinatorRequest as Request, GroupCoordinatorResponse as Response,
-    GroupCoordinatorState, TopicLookup, TopicMetadataVersion,
+    GroupCoordinatorState, TopicIds, TopicLookup, TopicMetadataVersion,
 };
 use duramen_services::state_machine::PendingRequestId;
 use std::collections::BTreeMap;
@@ -49,8 +49,12 @@ impl Catalogue {
 struct SharedCatalogue(Mutex<Catalogue>);
 
 impl TopicLookup for SharedCatalogue {
-    fn id_of(&self, name: &TopicName) -> Option<TopicId> {
-        self.0.lock().unwrap().ids.get(name.as_str()).copied()
+    fn find(&self, name: &TopicName) -> TopicIds {
+        let catalogue = self.0.lock().unwrap();
+        TopicIds {
+            current: catalogue.ids.get(name.as_str()).copied(),
+            newest: TopicId(catalogue.newest),
+        }
     }
 
     fn version(&self) -> TopicMetadataVersion {

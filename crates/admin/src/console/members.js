@@ -40,9 +40,7 @@ function merged(alerts, silent) {
   const subjects = silent.map((id) => `node ${id}`);
   /** @param {NodeAlert} one */
   const keyOf = (one) => {
-    // A node has one alert for all partitions. Its sentence begins with the first one, and ends with their number.
-    if (one.kind === "open_transaction")
-      return one.sentence.endsWith(" are affected") ? one : one.sentence.split(":")[0];
+    if (one.kind === "open_transaction") return one.partition || one;
     return subjects.includes(one.subject) ? one.subject : one;
   };
   const groups = Map.groupBy(alerts, (one) => (one.ended_ms ? one : keyOf(one)));

@@ -2,11 +2,11 @@
 
 use super::configs::{ConfigEdit, TopicSettingsWithDefaults};
 use super::topics::{
-    Deadline, NAMED_TWICE, check_may_change, deadline_of, run_concurrently, topic_error_to_kafka,
-    until_current,
+    Deadline, NAMED_TWICE, check_may_change, deadline_of, topic_error_to_kafka, until_current,
 };
 use duramen_api::control::ControlError;
 use duramen_frontends::kafka::admin::{Code, KafkaError, KafkaSession, code_and_text};
+use duramen_frontends::peers::router::change_concurrently;
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::{
     Catalogue, Command, RejectionKind, TopicSettings, check_replication,
@@ -310,7 +310,7 @@ pub async fn create_topics(
             }
         });
     }
-    let outcomes = run_concurrently(creations).await;
+    let outcomes = change_concurrently(creations).await;
     let mut responses = Vec::with_capacity(topics.len());
     let mut changed_topics = Vec::new();
     for ((topic, _), outcome) in topics.into_iter().zip(outcomes) {
@@ -346,7 +346,7 @@ pub async fn create_partitions(
             }
         });
     }
-    let outcomes = run_concurrently(changes).await;
+    let outcomes = change_concurrently(changes).await;
     let mut results = Vec::with_capacity(topics.len());
     let mut changed_topics = Vec::new();
     for ((topic, _), outcome) in topics.into_iter().zip(outcomes) {

@@ -7,7 +7,7 @@ use super::topics::{check_may_change, until_current};
 use duramen_frontends::kafka::admin::{
     Code, KafkaError, KafkaSession, code_and_text, control_error_code, denial_error_code,
 };
-use duramen_frontends::peers::router::concurrently;
+use duramen_frontends::peers::router::{change_concurrently, concurrently};
 use duramen_metadata::access::{ANYONE, Action, Denied};
 use duramen_metadata::cluster::Command;
 use duramen_model::TopicName;
@@ -24,7 +24,7 @@ use kafka_protocol::messages::{
     ListConfigResourcesResponse, alter_configs_response, incremental_alter_configs_response,
 };
 use kafka_protocol::protocol::StrBytes;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Kafka's codes for the resource types that have settings.
 const TOPIC: i8 = 2;
@@ -251,13 +251,37 @@ pub async fn list_config_resources(
     response
 }
 
+/// How often a request names each resource. Its changes run concurrently, so two for one resource would have no order.
+/// Kafka rejects those too.
+struct NamedResources<'r>(BTreeMap<(i8, &'r str), usize>);
+
+impl<'r> NamedResources<'r> {
+    fn of(resources: impl Iterator<Item = (i8, &'r str)>) -> Self {
+        let mut counts = BTreeMap::new();
+        resources.for_each(|resource| *counts.entry(resource).or_default() += 1);
+        Self(counts)
+    }
+
+    fn is_repeated(&self, kind: i8, name: &'r str) -> bool {
+        self.0.get(&(kind, name)) > Some(&1)
+    }
+}
+
+fn named_twice() -> KafkaError {
+    (Code::InvalidRequest, "the request names the resource more than once".into())
+}
+
 /// Serves `IncrementalAlterConfigs`, which changes only the settings that the request names.
 pub async fn incremental_alter_configs(
     session: &mut KafkaSession,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    let mut responses = Vec::with_capacity(request.resources.len());
-    for resource in request.resources {
+    let session = &*session;
+    let named = NamedResources::of(
+        request.resources.iter().map(|it| (it.resource_type, &*it.resource_name)),
+    );
+    let named = &named;
+    let changes = request.resources.iter().map(|resource| async move {
         let kind = resource.resource_type;
         let name = &resource.resource_name;
         let edits = resource.configs.iter().map(|config| {
@@ -272,18 +296,18 @@ pub async fn incremental_alter_configs(
         });
         let edits: Option<Vec<_>> = edits.collect();
         let altered = match edits {
+            _ if named.is_repeated(kind, name) => Err(named_twice()),
             Some(edits) => alter(session, kind, name, &edits, false, request.validate_only).await,
             None => Err((Code::InvalidRequest, "an operation is unknown, or has no value".into())),
         };
         let (code, message) = code_and_text(&altered);
-        responses.push(
-            incremental_alter_configs_response::AlterConfigsResourceResponse::default()
-                .with_error_code(code)
-                .with_error_message(message)
-                .with_resource_type(kind)
-                .with_resource_name(resource.resource_name),
-        );
-    }
+        incremental_alter_configs_response::AlterConfigsResourceResponse::default()
+            .with_error_code(code)
+            .with_error_message(message)
+            .with_resource_type(kind)
+            .with_resource_name(name.clone())
+    });
+    let responses = change_concurrently(changes.collect()).await;
     IncrementalAlterConfigsResponse::default().with_responses(responses)
 }
 
@@ -292,23 +316,30 @@ pub async fn alter_configs(
     session: &mut KafkaSession,
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
-    let mut responses = Vec::with_capacity(request.resources.len());
-    for resource in request.resources {
+    let session = &*session;
+    let named = NamedResources::of(
+        request.resources.iter().map(|it| (it.resource_type, &*it.resource_name)),
+    );
+    let named = &named;
+    let changes = request.resources.iter().map(|resource| async move {
         let kind = resource.resource_type;
         let name = &resource.resource_name;
         let edits =
             resource.configs.iter().map(|c| (&*c.name, ConfigEdit::Set(c.value.as_deref())));
         let edits: Vec<_> = edits.collect();
-        let altered = alter(session, kind, name, &edits, true, request.validate_only).await;
+        let altered = if named.is_repeated(kind, name) {
+            Err(named_twice())
+        } else {
+            alter(session, kind, name, &edits, true, request.validate_only).await
+        };
         let (code, message) = code_and_text(&altered);
-        responses.push(
-            alter_configs_response::AlterConfigsResourceResponse::default()
-                .with_error_code(code)
-                .with_error_message(message)
-                .with_resource_type(kind)
-                .with_resource_name(resource.resource_name),
-        );
-    }
+        alter_configs_response::AlterConfigsResourceResponse::default()
+            .with_error_code(code)
+            .with_error_message(message)
+            .with_resource_type(kind)
+            .with_resource_name(name.clone())
+    });
+    let responses = change_concurrently(changes.collect()).await;
     AlterConfigsResponse::default().with_responses(responses)
 }
 

@@ -5,9 +5,9 @@ use duramen_frontends::cluster::wait_for_catalogue;
 use duramen_frontends::kafka::admin::{
     Code, KafkaError, KafkaSession, code_and_text, control_error_code, denial_error_code,
 };
+use duramen_frontends::peers::router::change_concurrently;
 use duramen_metadata::access::Action;
 use duramen_model::TopicName;
-use futures_util::future::join_all;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
@@ -17,9 +17,6 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 pub const NAMED_TWICE: &str = "the request names the topic more than once";
-/// The maximum number of catalogue changes that one request runs concurrently. The limit matters on a node that does
-/// not lead the controller, where each change uses a separate connection to the leader.
-const CONCURRENT_CHANGES_MAX: usize = 8;
 
 /// The time by which a request must get its response.
 #[derive(Clone, Copy)]
@@ -29,16 +26,6 @@ impl Deadline {
     pub fn time_remaining(self) -> Duration {
         self.0.saturating_duration_since(Instant::now())
     }
-}
-
-/// Runs changes concurrently, so that they share the controller's disk syncs. Returns their outcomes in order.
-pub async fn run_concurrently<F: Future>(changes: Vec<F>) -> Vec<F::Output> {
-    let mut outcomes = Vec::with_capacity(changes.len());
-    let mut changes = changes.into_iter();
-    while changes.len() > 0 {
-        outcomes.extend(join_all(changes.by_ref().take(CONCURRENT_CHANGES_MAX)).await);
-    }
-    outcomes
 }
 
 pub fn topic_error_to_kafka(error: &ControlError) -> KafkaError {
@@ -135,7 +122,7 @@ pub async fn delete_topics(
     let topics: Vec<_> = request.topics.into_iter().chain(named).collect();
     let deadline = deadline_of(session, request.timeout_ms);
     let deletions = topics.iter().map(|topic| delete_one(session, topic, deadline)).collect();
-    let outcomes = run_concurrently(deletions).await;
+    let outcomes = change_concurrently(deletions).await;
     let mut responses = Vec::with_capacity(topics.len());
     for (topic, deleted) in topics.into_iter().zip(outcomes) {
         let (code, message) = code_and_text(&deleted);

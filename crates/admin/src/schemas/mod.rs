@@ -22,8 +22,10 @@ mod tests;
 
 use duramen_api::schemas::{RegistryState, RegistryUnavailableError, SchemasApi};
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_frontends::cluster::ClusterView;
 use duramen_frontends::net::authenticator::CallerAuthorizer;
 use duramen_frontends::peers::connection_pool::{PeerCallError, PeerConnectionPool};
+use duramen_frontends::peers::router::{Attempt, Route, at_leader};
 use duramen_frontends::refusal::Refusal;
 use duramen_schemas::limits::STACK_BYTES;
 use error::RegistryApiError;
@@ -32,14 +34,12 @@ use request::{RegistryOperation, RegistryRequest};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore, oneshot};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use tonic::Code;
 use work::{RegistryRequestHandler, RegistryResponseWithEdits};
 
 /// The maximum time that a request waits for the registry to have a leader.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(5);
-/// The delay between attempts to reach the leader of the registry.
-const RETRY_AFTER: Duration = Duration::from_millis(50);
 /// The maximum number of threads for each class of request: parsing schemas, decoding records, and everything else.
 const WORKERS_MAX: usize = 2;
 /// The maximum size of a response.
@@ -58,6 +58,7 @@ pub(crate) struct RegistryCaller {
 #[derive(Debug)]
 pub struct SchemaRegistry {
     api: Arc<dyn SchemasApi>,
+    view: ClusterView,
     links: PeerConnectionPool,
     parsers: Arc<Semaphore>,
     decoders: Arc<Semaphore>,
@@ -109,9 +110,9 @@ pub(crate) async fn serve(
 
 impl SchemaRegistry {
     /// Creates a registry that forwards requests to the leader over `links`.
-    pub fn new(api: Arc<dyn SchemasApi>, links: PeerConnectionPool) -> Self {
+    pub fn new(api: Arc<dyn SchemasApi>, view: ClusterView, links: PeerConnectionPool) -> Self {
         let [parsers, decoders, readers] = [(); 3].map(|()| Arc::new(Semaphore::new(WORKERS_MAX)));
-        Self { api, links, parsers, decoders, readers, writer: Mutex::new(()) }
+        Self { api, view, links, parsers, decoders, readers, writer: Mutex::new(()) }
     }
 
     async fn serve_with_retries(
@@ -121,37 +122,36 @@ impl SchemaRegistry {
         raw_request: &pb::SchemaRequest,
         deadline: Instant,
     ) -> Result<pb::SchemaResponse, Refusal> {
-        let give_up_at = Instant::now() + LEADER_WAIT_MAX;
         // Deletions must not be repeated, because a second attempt would fail or would delete another version.
         let is_repeatable = raw_request.method != "DELETE";
-        loop {
-            let attempt = match self.serve_locally(client, request).await {
-                Err(SchemaRequestAttemptError::Store(RegistryUnavailableError::Elsewhere(
-                    leader,
-                ))) if !client.is_forwarded => {
+        let attempt = |route| async move {
+            let served = match route {
+                Route::Remote(leader) if !client.is_forwarded => {
                     self.forward(&leader.rpc_addr, client, raw_request.clone(), deadline).await
                 }
-                attempt => attempt,
+                _ => self.serve_locally(client, request).await,
             };
-            match attempt {
-                Ok(response) => return Ok(response),
-                Err(SchemaRequestAttemptError::Refused(refusal)) => return Err(refusal),
+            Attempt::Done(match served {
+                Ok(response) => Ok(response),
+                Err(SchemaRequestAttemptError::Refused(refusal)) => Err(refusal),
                 Err(SchemaRequestAttemptError::Store(RegistryUnavailableError::NotNow(reason))) => {
-                    return RegistryApiError::not_permitted(reason).into();
+                    RegistryApiError::not_permitted(reason).into()
                 }
                 Err(SchemaRequestAttemptError::Store(RegistryUnavailableError::Unknown))
                     if !is_repeatable =>
                 {
-                    return Err(Refusal::registry_timeout());
+                    Err(Refusal::registry_timeout())
                 }
-                Err(_) if client.is_forwarded || Instant::now() >= give_up_at => {
+                Err(SchemaRequestAttemptError::Store(_)) => {
                     let message = "the schema registry has no leader with a majority: retry the \
                          request; `duramen cluster health` shows the reason";
-                    return Err(Refusal::unavailable(message));
+                    return Attempt::Retry(Err(Refusal::unavailable(message)));
                 }
-                Err(_) => sleep(RETRY_AFTER).await,
-            }
-        }
+            })
+        };
+        // The node that has forwarded a request repeats it itself.
+        let wait_max = if client.is_forwarded { Duration::ZERO } else { LEADER_WAIT_MAX };
+        at_leader(&self.view, || self.api.group(), wait_max, attempt).await
     }
 
     async fn serve_locally(

@@ -21,7 +21,8 @@ mod wording;
 pub use findings::{GroupDiagnosis, GroupDiagnosisKind, Severity, diagnose_group};
 pub use history::{GroupLagHistory, LOOK_INTERVAL};
 pub use progress::{
-    GroupPartitionProgress, OffsetTimestampCache, measure, oldest, progress_of, total, total_lag, unread,
+    GroupPartitionProgress, OffsetTimestampCache, measure, oldest, progress_of, total, total_lag,
+    unread,
 };
 pub use wording::quoted;
 

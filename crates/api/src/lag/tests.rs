@@ -34,7 +34,7 @@ impl SimulatedGroup {
             rebalanced_because: "m left".into(),
             rebalances_for: None,
             last_exit: None,
-resets: 0,
+            resets: 0,
             members: vec![member],
         };
         let partitions =

@@ -11,7 +11,7 @@ pub use registry::{
 };
 pub use restore::{BackedUpSubjectVersion, RESTORE_PATH, RestoreRequest, RestoreResponse};
 
-use super::partition::LeaderHint;
+use duramen_model::GroupId;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -32,6 +32,9 @@ pub trait SchemasApi: fmt::Debug + Send + Sync {
     /// stored.
     fn write(&self, seen: Arc<RegistryState>, edits: Vec<RegistryEdit>) -> SchemasFuture<bool>;
 
+    /// Returns the Raft group that stores the registry, or `None` before the first write.
+    fn group(&self) -> Option<GroupId>;
+
     /// Returns how many restores and recoveries this cluster has been through. If the cluster was restored from another
     /// cluster's backup, that cluster's count is included.
     fn restores(&self) -> u64;
@@ -40,9 +43,7 @@ pub trait SchemasApi: fmt::Debug + Send + Sync {
 /// The reason why the registry could not be read or written.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RegistryUnavailableError {
-    /// Another node leads the registry.
-    Elsewhere(LeaderHint),
-    /// The registry has no leader that a majority has confirmed. Nothing was stored.
+    /// This node is not the registry's leader, or no majority has confirmed that. Nothing was stored.
     NoLeader,
     /// The outcome of the write is unknown, so the edits may or may not have been stored.
     Unknown,

@@ -26,28 +26,18 @@ pub fn partition_problem(partition: &str, problem: &str) -> String {
     format!("partition {partition} has {problem}")
 }
 
-/// Returns one sentence for each distinct problem. `problems` yields a partition's name and its problem.
-pub fn merge_partitions(problems: impl IntoIterator<Item = (String, String)>) -> Vec<String> {
-    let mut merged = Vec::new();
-    let mut partitions: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (name, what) in problems {
-        partitions.entry(what).or_default().push(name);
+/// Returns one sentence for a problem that at least one partition has.
+pub fn shared_problem(mut partitions: Vec<String>, problem: &str) -> String {
+    // List users' topics first, because users know them better than the internal ones.
+    partitions.sort_by_key(|name| name.starts_with('_'));
+    let Some((first, others)) = partitions.split_first() else { return String::new() };
+    let line = partition_problem(first, problem);
+    if others.is_empty() {
+        return line;
     }
-    for (what, mut names) in partitions {
-        // List users' topics first, because users know them better than the internal ones.
-        names.sort_by_key(|name| name.starts_with('_'));
-        let mut line = partition_problem(&names.remove(0), &what);
-        if !names.is_empty() {
-            let count = names.len();
-            if count > PARTITIONS_NAMED_MAX {
-                names.truncate(PARTITIONS_NAMED_MAX);
-                names.push("...".into());
-            }
-            line += &format!("; the same is true of {count} more ({})", names.join(", "));
-        }
-        merged.push(line);
-    }
-    merged
+    let named = others[..others.len().min(PARTITIONS_NAMED_MAX)].join(", ");
+    let more = if others.len() > PARTITIONS_NAMED_MAX { ", ..." } else { "" };
+    format!("{line}; the same is true of {} more ({named}{more})", others.len())
 }
 
 /// Whether a topic belongs to one of the cluster's own services.
@@ -148,13 +138,11 @@ mod tests {
 
     #[test]
     fn partitions_with_the_same_trouble_share_a_line() {
-        let mut problems = vec![("_audit/0".to_owned(), "no leader".to_owned())];
-        problems.extend((0..1000).map(|number| (format!("a/{number}"), "no leader".into())));
-        problems.push(("b/0".into(), "2 of 3 replicas".into()));
-        let expected = [
-            "partition b/0 has 2 of 3 replicas",
-            "partition a/0 has no leader; the same is true of 1000 more (a/1, a/2, a/3, a/4, a/5, ...)",
-        ];
-        assert_eq!(merge_partitions(problems), expected);
+        let mut names = vec!["_audit/0".to_owned()];
+        names.extend((0..1000).map(|number| format!("a/{number}")));
+        let expected = "partition a/0 has no leader; the same is true of 1000 more (a/1, a/2, a/3, a/4, a/5, ...)";
+        assert_eq!(shared_problem(names, "no leader"), expected);
+        let single = shared_problem(vec!["b/0".into()], "2 of 3 replicas");
+        assert_eq!(single, "partition b/0 has 2 of 3 replicas");
     }
 }

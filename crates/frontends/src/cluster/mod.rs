@@ -10,7 +10,8 @@ use duramen_api::cluster_observer::ClusterObserver;
 use duramen_api::cluster_time::WrongClock;
 use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_api::control::{ControlApi, ControlError, until_complete};
-use duramen_api::live::LiveCluster;
+use duramen_api::live::{Leader, LiveCluster};
+use duramen_api::partition::LeaderHint;
 use duramen_api::presence::{Connections, PresenceBoard, Seen};
 use duramen_api::topics::CATALOGUE_RETRY_AFTER;
 use duramen_client::wire::notes::notes;
@@ -19,8 +20,8 @@ use duramen_metadata::access::Gate;
 use duramen_metadata::cluster::planner::PlannerInputs;
 use duramen_metadata::cluster::view::ClusterSnapshot;
 use duramen_metadata::cluster::{
-    Catalogue, Command, Node, NodeState, Outcome, Placement, RejectionKind, Replica, ReplicaState,
-    Topic, controller_group, is_hidden_setting, native_setting_name, restoring_message,
+    Catalogue, Command, Node, NodeState, Outcome, RejectionKind, Replica, ReplicaState, Topic,
+    controller_group, is_hidden_setting, native_setting_name, restoring_message,
 };
 use duramen_model::{GroupId, NodeId, TopicName};
 use std::collections::{BTreeMap, BTreeSet};
@@ -150,11 +151,22 @@ impl ClusterView {
         self.observer(&self.control.catalogue()).is_available_to_clients(node)
     }
 
-    /// Returns a Raft group's leader and term. The leader is `None` if it is unknown or disconnected from this node.
-    pub fn leader(&self, group: GroupId) -> (Option<NodeId>, u64) {
-        let Some(known) = self.live.leaders.of(group) else { return (None, 0) };
-        let leader = known.leader.map(|leader| leader.node());
-        (leader.filter(|node| !self.peers.misses(*node)), known.term.0)
+    /// Returns who leads a Raft group. Routing, metadata, metrics and diagnoses all use this answer.
+    pub fn leader(&self, group: GroupId) -> Leader {
+        self.live.leader(group, &*self.peers)
+    }
+
+    /// Like [`ClusterView::leader`], with the address to which requests go.
+    pub fn leader_hint(&self, group: GroupId) -> Option<LeaderHint> {
+        let Leader { node, term } = self.leader(group);
+        node.map(|node| LeaderHint { node, rpc_addr: self.address_of(node), term })
+    }
+
+    /// Returns the address at which clients reach `node`, or an empty string if it is unknown.
+    pub fn address_of(&self, node: NodeId) -> String {
+        // Prefer the address that the node announces through gossip, because the one in the catalogue may be older.
+        let listed = || self.control.catalogue().nodes.get(&node).map(|node| node.rpc_addr.clone());
+        self.presence.announced_address(node).or_else(listed).unwrap_or_default()
     }
 
     /// Returns the complete catalogue. A node that has just started may have loaded only some of it, so this waits
@@ -196,37 +208,16 @@ impl ClusterView {
         Err(ControlError::Unavailable { message, retry_after: CATALOGUE_RETRY_AFTER })
     }
 
-    /// Like [`ClusterView::leader`], but returns no leader for a partition that has lost its majority. The last known
-    /// leader is then stale, or about to step down.
-    pub fn leader_with_majority(
-        &self,
-        snapshot: &ClusterSnapshot,
-        group: GroupId,
-        placement: &Placement,
-    ) -> (Option<NodeId>, u64) {
-        let (leader, term) = self.leader(group);
-        (leader.filter(|_| snapshot.reachable_minority(placement.voters()).is_none()), term)
-    }
-
     /// Describes a topic.
     pub fn topic(&self, name: &TopicName, topic: &Topic) -> pb::TopicDescription {
-        self.describe_topic(&self.snapshot(&self.control.catalogue()), name, topic)
-    }
-
-    fn describe_topic(
-        &self,
-        snapshot: &ClusterSnapshot,
-        name: &TopicName,
-        topic: &Topic,
-    ) -> pb::TopicDescription {
         let partitions = (0u32..).zip(&topic.partitions);
         let partitions = partitions.map(|(partition, placement)| {
             let group = GroupId::partition_of(topic.id, partition);
-            let (leader, term) = self.leader_with_majority(snapshot, group, placement);
+            let Leader { node, term } = self.leader(group);
             pb::PartitionPlacement {
                 partition,
-                leader: leader.map_or(0, |node| node.0),
-                term,
+                leader: node.map_or(0, |node| node.0),
+                term: term.0,
                 replicas: placement.replicas.iter().map(replica).collect(),
             }
         });
@@ -251,10 +242,10 @@ impl ClusterView {
     pub fn status(&self) -> pb::ClusterStatus {
         let catalogue = self.control.catalogue();
         let snapshot = self.snapshot(&catalogue);
-        let (controller_leader, controller_term) = self.leader(GroupId::CONTROLLER);
+        let controller = self.leader(GroupId::CONTROLLER);
         let mut leaders: BTreeMap<NodeId, u32> = BTreeMap::new();
-        for (group, .., placement) in catalogue.partitions() {
-            if let (Some(node), _) = self.leader_with_majority(&snapshot, group, placement) {
+        for (group, ..) in catalogue.partitions() {
+            if let Some(node) = self.leader(group).node {
                 *leaders.entry(node).or_default() += 1;
             }
         }
@@ -262,21 +253,18 @@ impl ClusterView {
             let leads = leaders.get(id).copied().unwrap_or_default();
             self.node(&catalogue, *id, node, leads)
         });
-        let problems = self.describe_problems(&catalogue);
+        let (problems, trouble_codes) = self.describe_problems(&catalogue);
         let mut status = pb::ClusterStatus {
             cluster_id: catalogue.cluster_id.clone(),
             node: self.control.node().map_or(0, |node| node.0),
-            controller_leader: controller_leader.map_or(0, |node| node.0),
-            controller_term,
+            controller_leader: controller.node.map_or(0, |node| node.0),
+            controller_term: controller.term.0,
             protocol: catalogue.protocol,
             nodes: nodes.collect(),
-            topics: catalogue
-                .topics
-                .iter()
-                .map(|(name, topic)| self.describe_topic(&snapshot, name, topic))
-                .collect(),
+            topics: catalogue.topics.iter().map(|(name, topic)| self.topic(name, topic)).collect(),
             healthy: problems.is_empty(),
             troubles: problems,
+            trouble_codes,
             protocol_available: catalogue.protocol_to_raise().unwrap_or(catalogue.protocol),
             notes: Vec::new(),
             backup_age_ms: None,

@@ -2,67 +2,77 @@
 
 use crate::cluster::{ClusterView, gossip_state_name};
 use duramen_api::presence::Seen;
-use duramen_client::wire::notes::{merge_partitions, partition_problem};
+use duramen_client::wire::notes::{partition_problem, shared_problem};
+use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::view::ClusterSnapshot;
 use duramen_metadata::cluster::{Catalogue, Node, NodeState, Placement, Replica, ReplicaState};
 use duramen_model::released_texts::status::{NOT_THERE, THIS_NODE};
 use duramen_model::{GroupId, ReplicaId};
-use duramen_observe::alerts::kinds::{
-    Kind, NO_LEADER, NO_MAJORITY, NODE_LOST, NOT_READY, TOO_FEW_REPLICAS,
-};
-use duramen_observe::alerts::{Part, Symptom};
+use duramen_observe::problem::{Problem, ProblemSubject, Reason};
+use std::collections::BTreeMap;
 
-/// Builds the symptom for a node that is not ready. `problem` is the text that follows "this node" in the message.
-fn not_ready(problem: &str) -> Symptom {
-    let part = Part::Other("node".into());
-    let advice = "duramen explain node".into();
-    Symptom { kind: &NOT_READY, part, sentence: format!("{THIS_NODE}{problem}"), advice }
+/// Builds the problem of a node that is not ready. `what` is the text that follows "this node" in the message.
+fn not_ready(reason: Reason, what: &str) -> Problem {
+    Problem::new(reason, ProblemSubject::ThisNode, format!("{THIS_NODE}{what}"))
+        .advice("duramen explain node")
 }
 
-fn partition_symptom(kind: &'static Kind, name: String, sentence: String) -> Symptom {
+fn of_raft_group(reason: Reason, name: String, sentence: String) -> Problem {
     let mut advice = format!("duramen cluster status; duramen explain partition {name}");
-    if kind.name == NO_MAJORITY.name && name != "controller" {
+    if reason == Reason::NoMajority && name != "controller" {
         advice.push_str("; if disks are gone for good: duramen cluster recover --lost NODES");
     }
-    Symptom { kind, part: Part::Partition(name), sentence, advice }
+    Problem::new(reason, ProblemSubject::Partition(name), sentence).advice(advice)
 }
 
-/// A problem of one partition.
-struct PartitionProblem {
-    kind: &'static Kind,
-    name: String,
-    /// The text that follows "has" in the message.
-    what: String,
+fn trouble_code(reason: Reason, subject: &ProblemSubject) -> pb::TroubleCode {
+    pb::TroubleCode {
+        reason: reason.name().into(),
+        node: if let ProblemSubject::Node(node) = subject { node.0 } else { 0 },
+        of_responder: *subject == ProblemSubject::ThisNode,
+    }
 }
+
+/// The names of the partitions that have a problem, by its reason and the text that follows "has" in the message.
+type PartitionsByProblem = BTreeMap<(Reason, String), Vec<String>>;
 
 impl ClusterView {
     /// Returns the cluster's problems.
-    pub fn troubles(&self, catalogue: &Catalogue) -> Vec<Symptom> {
-        let mut of_partitions = Vec::new();
-        let mut symptoms = self.find_problems(catalogue, &mut of_partitions);
-        symptoms.extend(of_partitions.into_iter().map(|PartitionProblem { kind, name, what }| {
-            let sentence = partition_problem(&name, &what);
-            partition_symptom(kind, name, sentence)
-        }));
-        symptoms
+    pub fn problems(&self, catalogue: &Catalogue) -> Vec<Problem> {
+        let mut of_partitions = PartitionsByProblem::new();
+        let mut problems = self.find_problems(catalogue, &mut of_partitions);
+        for ((reason, what), names) in of_partitions {
+            problems.extend(names.into_iter().map(|name| {
+                let sentence = partition_problem(&name, &what);
+                of_raft_group(reason, name, sentence)
+            }));
+        }
+        problems
     }
 
-    /// Describes the cluster's problems. Partitions with the same problem share a sentence.
-    pub(super) fn describe_problems(&self, catalogue: &Catalogue) -> Vec<String> {
-        let mut of_partitions = Vec::new();
-        let symptoms = self.find_problems(catalogue, &mut of_partitions);
-        let merged = merge_partitions(of_partitions.into_iter().map(|it| (it.name, it.what)));
-        symptoms.into_iter().map(|symptom| symptom.sentence).chain(merged).collect()
+    /// Returns the sentences and codes of the cluster's problems. Partitions with the same problem share a sentence.
+    pub(super) fn describe_problems(
+        &self,
+        catalogue: &Catalogue,
+    ) -> (Vec<String>, Vec<pb::TroubleCode>) {
+        let mut of_partitions = PartitionsByProblem::new();
+        let problems = self.find_problems(catalogue, &mut of_partitions).into_iter();
+        let single = problems.map(|it| (it.sentence, trouble_code(it.reason, &it.subject)));
+        let merged = of_partitions.into_iter().map(|((reason, what), names)| {
+            (shared_problem(names, &what), trouble_code(reason, &ProblemSubject::Cluster))
+        });
+        single.chain(merged).unzip()
     }
 
     /// Returns the problems of the nodes and the controller, and adds those of the partitions to `of_partitions`.
     fn find_problems(
         &self,
         catalogue: &Catalogue,
-        of_partitions: &mut Vec<PartitionProblem>,
-    ) -> Vec<Symptom> {
+        of_partitions: &mut PartitionsByProblem,
+    ) -> Vec<Problem> {
         if !catalogue.is_founded() {
             return vec![not_ready(
+                Reason::Joining,
                 "is not a member of a cluster yet: `duramen explain node` or its log \
                  shows what it waits for",
             )];
@@ -70,6 +80,7 @@ impl ClusterView {
         let me = self.control.node().and_then(|me| catalogue.nodes.get(&me));
         if me.is_some_and(|me| me.state == NodeState::Removed) {
             return vec![not_ready(
+                Reason::Removed,
                 "was removed from its cluster, and its view is stale: use another node; stop this \
                  one, or start it with an empty --data-dir to join as a new node",
             )];
@@ -77,6 +88,7 @@ impl ClusterView {
         let mut problems = Vec::new();
         if !self.control.image().has_loaded() {
             problems.push(not_ready(
+                Reason::CatalogueBehind,
                 "has not read all of its cluster's catalogue since it started: its view may be \
                  stale",
             ));
@@ -84,14 +96,17 @@ impl ClusterView {
         if let Some(old) = catalogue.migration_waits_for() {
             let old: Vec<_> = old.into_iter().map(|node| catalogue.node_name(node)).collect();
             let old = if old.is_empty() { "its members".into() } else { old.join(", ") };
-            problems.push(not_ready(&format!(
-                "has data of a release before 0.5.0, and serves it once the new binary runs on \
+            problems.push(not_ready(
+                Reason::Migrating,
+                &format!(
+                    "has data of a release before 0.5.0, and serves it once the new binary runs on \
                  {old}; `duramen node remove` gives up a lost node"
-            )));
+                ),
+            ));
         }
         if let Some(reason) = self.gate.waits_for() {
             let problem = format!("does not know the access policy yet: {reason}");
-            problems.push(not_ready(&problem));
+            problems.push(not_ready(Reason::PolicyAwaited, &problem));
         }
         let snapshot = self.snapshot(catalogue);
         self.add_node_problems(catalogue, &snapshot, &mut problems);
@@ -104,7 +119,7 @@ impl ClusterView {
         &self,
         catalogue: &Catalogue,
         snapshot: &ClusterSnapshot,
-        problems: &mut Vec<Symptom>,
+        problems: &mut Vec<Problem>,
     ) {
         let observer = self.observer(catalogue);
         let members = catalogue.nodes.iter().filter(|(_, node)| node.state != NodeState::Removed);
@@ -117,9 +132,10 @@ impl ClusterView {
                 None | Some(Seen::Alive) => "there is no connection to it".into(),
                 Some(seen) => format!("gossip sees it as {}", gossip_state_name(seen)),
             };
-            problems.push(Symptom {
-                kind: &NODE_LOST,
-                part: Part::Node(*id),
+            problems.push(Problem {
+                reason: Reason::NodeLost,
+                subject: ProblemSubject::Node(*id),
+                since: None,
                 sentence: format!("{}{NOT_THERE}{sign}", id.named_at(name, rpc_addr)),
                 advice: format!(
                     "start it again; if its disk is lost and a majority is running, run `duramen \
@@ -136,43 +152,43 @@ impl ClusterView {
         &self,
         catalogue: &Catalogue,
         snapshot: &ClusterSnapshot,
-        problems: &mut Vec<Symptom>,
-        of_partitions: &mut Vec<PartitionProblem>,
+        problems: &mut Vec<Problem>,
+        of_partitions: &mut PartitionsByProblem,
     ) {
         let voters = &catalogue.controller.voters;
         // A mirror has no controller.
         if !voters.is_empty()
-            && let Some((kind, reason)) =
+            && let Some((reason, what)) =
                 self.unwritable_reason(snapshot, GroupId::CONTROLLER, voters)
         {
             let sentence =
-                format!("the controller has {reason}: topics, nodes and access cannot be changed");
-            problems.push(partition_symptom(kind, "controller".into(), sentence));
+                format!("the controller has {what}: topics, nodes and access cannot be changed");
+            problems.push(of_raft_group(reason, "controller".into(), sentence));
         }
         let goals = catalogue.replica_goals();
         for (group, topic_name, topic, placement) in catalogue.partitions() {
-            let mut add = |kind, what: String| {
+            let mut add = |reason, what: String| {
                 let number = group.partition().map_or(0, |(_, number)| number);
                 let name = format!("{topic_name}/{number}");
-                of_partitions.push(PartitionProblem { kind, name, what });
+                of_partitions.entry((reason, what)).or_default().push(name);
             };
             if catalogue.recoveries.is_frozen(group) {
                 add(
-                    &NO_MAJORITY,
+                    Reason::NoMajority,
                     "no leader until `duramen cluster recover` has rebuilt it".into(),
                 );
                 continue;
             }
             let voters: Vec<_> = placement.voters().collect();
-            if let Some((kind, reason)) = self.unwritable_reason(snapshot, group, &voters) {
-                add(kind, reason);
+            if let Some((reason, what)) = self.unwritable_reason(snapshot, group, &voters) {
+                add(reason, what);
             }
             let goal = goals.of_partition(group, topic, snapshot.overrides());
             let has = count_active_replicas(catalogue, placement);
             if has < goal
                 && has + snapshot.count_awaiting_replacement(catalogue, group, placement) < goal
             {
-                add(&TOO_FEW_REPLICAS, format!("{has} of {goal} replicas"));
+                add(Reason::ReplicaMissing, format!("{has} of {goal} replicas"));
             }
         }
     }
@@ -184,14 +200,17 @@ impl ClusterView {
         snapshot: &ClusterSnapshot,
         group: GroupId,
         voters: &[ReplicaId],
-    ) -> Option<(&'static Kind, String)> {
+    ) -> Option<(Reason, String)> {
         if let Some(there) = snapshot.reachable_minority(voters.iter().copied()) {
             let all = voters.len();
             let reason =
                 format!("no leader that can commit: {there} of its {all} replicas are reachable");
-            return Some((&NO_MAJORITY, reason));
+            return Some((Reason::NoMajority, reason));
         }
-        self.leader(group).0.is_none().then(|| (&NO_LEADER, "no leader that is known here".into()))
+        self.leader(group)
+            .node
+            .is_none()
+            .then(|| (Reason::NoLeader, "no leader that is known here".into()))
     }
 
     /// Returns advice if a recovery in place is possible, or has left files behind.

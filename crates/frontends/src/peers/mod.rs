@@ -3,6 +3,7 @@
 
 pub mod connection_pool;
 pub mod forward;
+mod leader_wait;
 pub(crate) mod renewal;
 pub mod router;
 

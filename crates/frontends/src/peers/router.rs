@@ -1,12 +1,90 @@
-//! Serves the items of a request, such as partitions or groups, so that their round trips between nodes overlap.
+//! Brings requests to the leaders that serve them. [`at_leader`] follows one leader through elections. The other
+//! functions serve the items of a request, such as partitions or groups, so that their round trips overlap.
 
+use super::leader_wait::LeaderChangeWaiter;
+use crate::cluster::ClusterView;
+use duramen_api::live::Leader;
+use duramen_api::partition::LeaderHint;
+use duramen_model::GroupId;
 use futures_util::future::join_all;
 use futures_util::{Stream, StreamExt, stream};
 use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// The maximum number of a request's items that are in progress at once. It is below the number of reads that may wait
 /// for one Raft group, so that a single request cannot fill that queue.
 pub const ITEMS_AT_ONCE: usize = 500;
+
+/// The maximum number of catalogue changes that one request runs concurrently. The limit matters on a node that does
+/// not lead the controller, where each change uses a separate connection to the leader.
+const CHANGES_AT_ONCE: usize = 8;
+
+/// Where the requests for a Raft group go.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Route {
+    Here,
+    Remote(LeaderHint),
+    /// The group has no leader that this node can use, or does not exist.
+    NoLeader,
+}
+
+impl ClusterView {
+    /// Returns where the requests for a Raft group go now.
+    pub fn route(&self, group: GroupId) -> Route {
+        let Leader { node: Some(node), term } = self.leader(group) else { return Route::NoLeader };
+        if self.control.node() == Some(node) {
+            return Route::Here;
+        }
+        Route::Remote(LeaderHint { node, rpc_addr: self.address_of(node), term })
+    }
+}
+
+/// The result of one attempt of [`at_leader`].
+#[derive(Debug)]
+pub enum Attempt<T> {
+    Done(T),
+    /// Another attempt is safe, and may succeed. The value is the result if no time is left for one.
+    Retry(T),
+}
+
+impl<T> Attempt<T> {
+    pub fn retry_if(result: T, may_retry: impl FnOnce(&T) -> bool) -> Self {
+        if may_retry(&result) { Self::Retry(result) } else { Self::Done(result) }
+    }
+}
+
+/// Makes attempts at the current leader of a Raft group until one is final. No attempt begins later than `wait_max`
+/// after the first has failed. `group` returns `None` while the group's topic does not exist.
+pub async fn at_leader<T, F: Future<Output = Attempt<T>>>(
+    view: &ClusterView,
+    group: impl Fn() -> Option<GroupId>,
+    wait_max: Duration,
+    attempt: impl Fn(Route) -> F,
+) -> T {
+    // Most requests succeed at once, and should not subscribe to channels that all threads share.
+    let mut waiting = None;
+    loop {
+        let route = group().map_or(Route::NoLeader, |group| view.route(group));
+        let result = match attempt(route).await {
+            Attempt::Done(result) => return result,
+            Attempt::Retry(result) => result,
+        };
+        let (until, waiter) = waiting.get_or_insert_with(|| {
+            (Instant::now() + wait_max, LeaderChangeWaiter::new(&view.live, view.control.watch()))
+        });
+        if Instant::now() >= *until {
+            return result;
+        }
+        waiter.next_attempt(group()).await;
+    }
+}
+
+/// Runs changes of the catalogue concurrently, so that they share the controller's disk syncs. Returns their outcomes in
+/// order.
+pub async fn change_concurrently<F: Future>(changes: Vec<F>) -> Vec<F::Output> {
+    stream::iter(changes).buffered(CHANGES_AT_ONCE).collect().await
+}
 
 /// Runs one future for each item, and yields their results in the items' order.
 pub fn concurrently<F: Future>(

@@ -23,6 +23,7 @@ use crate::net::drain::GracefulShutdownSignal;
 use crate::net::per_thread::PerThread;
 use crate::net::quota::ClientQuotaEnforcer;
 use crate::peers::connection_pool::PeerConnectionPool;
+use crate::peers::router::at_leaders;
 use bytes::Bytes;
 use convert::{
     parse_settlement, shard_count, size, time, too_many, validate_messages, warnings,
@@ -31,7 +32,7 @@ use convert::{
 use duramen_api::current_topic::ResolveTopicError;
 use duramen_api::queue::{
     BulkQueueAction, JobResultRecord, MESSAGES_MAX, Namespace, QueueApi, QueueError,
-    REQUEST_BYTES_MAX, SettleMessageRequest,
+    REQUEST_BYTES_MAX,
 };
 use duramen_client::partition_of_key;
 use duramen_client::wire::pb::duramen::v1 as pb;
@@ -315,40 +316,39 @@ impl QueueRouter {
                 "the results in a request have at most {REQUEST_BYTES_MAX} bytes"
             )));
         }
-        let mut settled = vec![false; request.messages.len()];
-        let mut by_shard: BTreeMap<u32, (Vec<usize>, Vec<SettleMessageRequest>)> = BTreeMap::new();
-        for (place, message) in request.messages.iter().enumerate() {
+        let mut settlements = Vec::with_capacity(request.messages.len());
+        for message in &request.messages {
             let mut settle = parse_settlement(message)?;
             if let Some(produce) = &message.produce {
                 settle.produce = Some(self.resolve_result_record(produce, client).await?);
             }
-            let (places, messages) = by_shard.entry(settle.id.shard).or_default();
-            places.push(place);
-            messages.push(settle);
+            settlements.push((settle.id.shard, (settle, message)));
         }
-        let ids = by_shard.values().map(|(_, messages)| messages[0].id);
-        let is_known = ids.map(|id| self.queue.namespace_of(id)).all(|found| found.is_some());
+        let shards: BTreeMap<_, _> =
+            settlements.iter().map(|(shard, (settle, _))| (*shard, settle.id)).collect();
+        let is_known = shards.values().all(|id| self.queue.namespace_of(*id).is_some());
         if !is_known && !is_injected(InjectedBug::SettleUnknownShards) {
             self.queue.catch_up().await?;
         }
-        let mut settling = Vec::with_capacity(by_shard.len());
-        for (places, messages) in by_shard.into_values() {
-            let id = messages[0].id;
+        let mut scopes = BTreeMap::new();
+        for (shard, id) in shards {
+            if let Some(namespace) = self.queue.namespace_of(id) {
+                scopes.insert(shard, (client.scope(Action::Consume, namespace)?, id.partition()));
+            }
+        }
+        let scopes = &scopes;
+        let outcomes = at_leaders(settlements, |shard, messages| async move {
             // If the namespace has been deleted, its messages no longer exist, so there is nothing to settle.
-            let Some(namespace) = self.queue.namespace_of(id) else { continue };
-            let scope = client.scope(Action::Consume, namespace)?;
-            let all = &request.messages;
-            settling.push(async move {
-                let to_wire_messages = || places.iter().map(|place| all[*place].clone()).collect();
-                let done =
-                    self.settle_at(&scope, id.partition(), messages, &to_wire_messages).await;
-                done.map(|done| (places, done))
-            });
-        }
-        for response in join_all(settling).await {
-            let (places, done) = response?;
-            places.into_iter().zip(done.settled).for_each(|(place, done)| settled[place] = done);
-        }
+            let Some((scope, partition)) = scopes.get(&shard) else { return Vec::new() };
+            let (messages, as_sent): (_, Vec<_>) = messages.into_iter().unzip();
+            let to_wire_messages = || as_sent.iter().copied().cloned().collect();
+            match self.settle_at(scope, *partition, messages, &to_wire_messages).await {
+                Ok(done) => done.settled.into_iter().map(Ok).collect(),
+                Err(refusal) => vec![Err(refusal)],
+            }
+        });
+        let outcomes = outcomes.await.into_iter().map(|outcome| outcome.unwrap_or(Ok(false)));
+        let settled = outcomes.collect::<Result<_, _>>()?;
         Ok(pb::SettleResponse { settled, stores_errors: true })
     }
 
@@ -417,14 +417,10 @@ impl QueueRouter {
         client: &mut WorkQueueCallerIdentity,
     ) -> Result<pb::SweepQueueResponse, Refusal> {
         let scope = self.find(&request.namespace, Action::Consume, client).await?;
-        let swept = async {
-            let mut messages = 0;
-            for shard in scope.shards() {
-                messages += self.sweep_at(&scope, shard, request.clone(), sweep).await?;
-            }
-            Ok(pb::SweepQueueResponse { messages })
-        };
-        let swept = swept.await;
+        let sweeps =
+            scope.shards().map(|shard| self.sweep_at(&scope, shard, request.clone(), sweep));
+        let messages: Result<u64, _> = join_all(sweeps).await.into_iter().sum();
+        let swept = messages.map(|messages| pb::SweepQueueResponse { messages });
         let verb = if sweep == BulkQueueAction::Purge { "purge" } else { "redrive" };
         let queue = format!("{}/{}", scope.namespace.name, request.queue);
         client.audit(format!("{verb} the queue {queue:?}"), &swept);

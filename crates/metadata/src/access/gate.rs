@@ -371,6 +371,11 @@ impl Gate {
         self.0.generation.load(Ordering::Acquire)
     }
 
+    /// Returns [`Gate::generation`], or `None` while the policies have expired.
+    fn unexpired_generation(&self) -> Option<u64> {
+        (!self.has_expired()).then(|| self.generation())
+    }
+
     /// Returns the generation of the cluster's policy that is in force on this node.
     pub fn in_force(&self) -> u64 {
         self.0.state.load().policies.generation
@@ -658,7 +663,8 @@ impl ActiveAccessPolicies {
 #[derive(Debug)]
 pub struct AuthorizationCache {
     gate: Gate,
-    generation: u64,
+    /// The generation of the policies that gave the grants, unless those had expired.
+    generation: Option<u64>,
     pub(super) granted: Vec<(Option<Arc<str>>, Action, Box<str>)>,
 }
 
@@ -670,7 +676,7 @@ impl Clone for AuthorizationCache {
 
 impl AuthorizationCache {
     pub fn new(gate: Gate) -> Self {
-        Self { generation: gate.generation(), gate, granted: Vec::new() }
+        Self { generation: None, gate, granted: Vec::new() }
     }
 
     /// Returns the underlying gate.
@@ -683,10 +689,8 @@ impl AuthorizationCache {
     /// # Errors
     /// Returns [`Denied`] if the request is not permitted, or if this node cannot decide yet.
     pub fn check(&mut self, caller: &Caller, action: Action, object: &str) -> Result<(), Denied> {
-        // Read the expiry first. It is extended only after the newer policies are in force.
-        let has_expired = self.gate.has_expired();
-        let generation = self.gate.generation();
-        if has_expired || self.generation != generation {
+        let generation = self.gate.unexpired_generation();
+        if generation.is_none() || self.generation != generation {
             self.generation = generation;
             self.granted = Vec::new();
         }

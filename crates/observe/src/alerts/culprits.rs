@@ -4,6 +4,7 @@
 use super::kinds::{self, Kind};
 use super::{Alerts, Cause};
 use crate::metrics::{Snapshot, catalogue};
+use crate::problem::ProblemSubject;
 use duramen_model::{NodeId, escape};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +17,7 @@ const DISK_WIDE_KINDS: [&Kind; 3] = [&kinds::DISK_FULL, &kinds::STALLED, &kinds:
 
 /// The node, topic, group or queue that an alert is about. An alert about the local node needs no culprit.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum AlertSubject {
+enum Culprit {
     /// A member of the cluster.
     Node(NodeId),
     Topic(String),
@@ -26,10 +27,20 @@ pub enum AlertSubject {
     Queue(String),
 }
 
-impl AlertSubject {
-    /// Returns the topic in a partition name such as `orders/0`, or `None` for the name `controller`.
-    pub fn topic_of(partition: &str) -> Option<Self> {
-        partition.split_once('/').map(|(topic, _)| Self::Topic(topic.into()))
+impl Culprit {
+    /// Returns the culprits that a subject names. The controller belongs to no topic.
+    fn all_of(subject: &ProblemSubject) -> Vec<Self> {
+        let topic_of = |partition: &String| Some(Self::Topic(partition.split_once('/')?.0.into()));
+        match subject {
+            ProblemSubject::Node(node) => vec![Self::Node(*node)],
+            ProblemSubject::Partition(name) => Vec::from_iter(topic_of(name)),
+            ProblemSubject::Partitions(names) => names.iter().filter_map(topic_of).collect(),
+            ProblemSubject::Group(name) => vec![Self::Group(name.clone())],
+            ProblemSubject::Queue(name) => vec![Self::Queue(name.clone())],
+            ProblemSubject::Cluster | ProblemSubject::ThisNode | ProblemSubject::Component(_) => {
+                Vec::new()
+            }
+        }
     }
 
     /// Replaces the name of a topic, group or queue with the placeholder `OTHERS`, to limit the number of series.
@@ -56,11 +67,8 @@ impl Alerts {
         let mut series = BTreeSet::new();
         for (kind, culprits) in self.culprits() {
             for (rank, culprit) in culprits.into_iter().enumerate() {
-                let culprit = if rank < NAMED_MAX {
-                    culprit
-                } else {
-                    culprit.map(AlertSubject::into_aggregate)
-                };
+                let culprit =
+                    if rank < NAMED_MAX { culprit } else { culprit.map(Culprit::into_aggregate) };
                 series.insert((kind, labels(culprit, own, names)));
             }
         }
@@ -71,25 +79,25 @@ impl Alerts {
     }
 
     /// Returns the culprits of the active alerts, by alert kind. A culprit of `None` stands for this node.
-    fn culprits(&self) -> BTreeMap<&'static str, BTreeSet<Option<AlertSubject>>> {
+    fn culprits(&self) -> BTreeMap<&'static str, BTreeSet<Option<Culprit>>> {
         let mut by_kind: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
         for cause in self.active.keys() {
             let culprit = match cause {
                 Cause::SlowDisk => None,
-                Cause::LaggingFollower(node) => Some(AlertSubject::Node(*node)),
+                Cause::LaggingFollower(node) => Some(Culprit::Node(*node)),
                 Cause::Flood((topic, _))
                 | Cause::Restarts((topic, _))
-                | Cause::Errors((topic, _)) => Some(AlertSubject::Topic(topic.to_string())),
+                | Cause::Errors((topic, _)) => Some(Culprit::Topic(topic.to_string())),
             };
             by_kind.entry(cause.kind()).or_default().insert(culprit);
         }
-        for condition in self.services.conditions() {
-            let culprits = by_kind.entry(condition.kind).or_default();
-            let is_of_disk = DISK_WIDE_KINDS.iter().any(|kind| kind.name == condition.kind);
-            if is_of_disk || condition.culprits.is_empty() {
+        for alert in self.services.active() {
+            let culprits = by_kind.entry(alert.kind.name).or_default();
+            let named = Culprit::all_of(&alert.problem.subject);
+            if DISK_WIDE_KINDS.contains(&alert.kind) || named.is_empty() {
                 culprits.insert(None);
             } else {
-                culprits.extend(condition.culprits.iter().cloned().map(Some));
+                culprits.extend(named.into_iter().map(Some));
             }
         }
         by_kind
@@ -98,7 +106,7 @@ impl Alerts {
 
 /// Returns the values of the labels `node`, `name`, `topic`, `group` and `queue`.
 fn labels(
-    culprit: Option<AlertSubject>,
+    culprit: Option<Culprit>,
     own: Option<NodeId>,
     names: &BTreeMap<NodeId, String>,
 ) -> [String; 5] {
@@ -106,10 +114,10 @@ fn labels(
     let [mut topic, mut group, mut queue] = <[String; 3]>::default();
     match culprit {
         None => {}
-        Some(AlertSubject::Node(other)) => node = Some(other),
-        Some(AlertSubject::Topic(name)) => topic = name,
-        Some(AlertSubject::Group(name)) => group = name,
-        Some(AlertSubject::Queue(name)) => queue = escape::one_line(&name).into_owned(),
+        Some(Culprit::Node(other)) => node = Some(other),
+        Some(Culprit::Topic(name)) => topic = name,
+        Some(Culprit::Group(name)) => group = name,
+        Some(Culprit::Queue(name)) => queue = escape::one_line(&name).into_owned(),
     }
     let name = node.and_then(|node| names.get(&node)).cloned().unwrap_or_default();
     [node.map(|node| node.label()).unwrap_or_default(), name, topic, group, queue]
@@ -118,20 +126,21 @@ fn labels(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alerts::{AlertSymptomTracker, Part, Symptom};
+    use crate::alerts::LastingProblems;
+    use crate::problem::{Problem, Reason};
     use duramen_model::Timestamp;
     use std::time::Duration;
 
-    /// Returns the labels of all series on a node named `alder`, after the given symptoms have persisted long enough to
+    /// Returns the labels of all series on a node named `alder`, after the given problems have persisted long enough to
     /// raise alerts.
-    fn series(found: Vec<(&'static Kind, Part)>) -> Vec<String> {
-        let symptom = |(kind, part)| Symptom { kind, part, sentence: "".into(), advice: "".into() };
-        let found: Vec<Symptom> = found.into_iter().map(symptom).collect();
-        let mut symptoms = AlertSymptomTracker::default();
-        symptoms.observe(found.clone(), Duration::ZERO);
-        symptoms.observe(found, Duration::from_secs(600));
+    fn series(found: Vec<(Reason, ProblemSubject)>) -> Vec<String> {
+        let problem = |(reason, subject)| Problem::new(reason, subject, "");
+        let found: Vec<Problem> = found.into_iter().map(problem).collect();
+        let mut problems = LastingProblems::default();
+        problems.observe(found.clone(), Duration::ZERO);
+        problems.observe(found, Duration::from_secs(600));
         let mut alerts = Alerts::default();
-        alerts.services.update(symptoms.conditions(), Timestamp(0));
+        alerts.services.update(problems.list(), Timestamp(0));
         let names = [(NodeId(1), "alder".into()), (NodeId(2), "cedar".into())].into();
         let mut snapshot = Snapshot::default();
         alerts.read_culprits(&mut snapshot, Some(NodeId(1)), &names);
@@ -139,20 +148,20 @@ mod tests {
         samples.map(|sample| sample.labels.join(",")).collect()
     }
 
-    fn partition(name: &str) -> Part {
-        Part::Partition(name.into())
+    fn partition(name: &str) -> ProblemSubject {
+        ProblemSubject::Partition(name.into())
     }
 
     #[test]
     fn series_name_the_lost_node_the_topics_without_a_leader_and_the_node_with_a_full_disk() {
         let found = series(vec![
-            (&kinds::NODE_LOST, Part::Node(NodeId(2))),
-            (&kinds::NO_LEADER, partition("orders/0")),
-            (&kinds::NO_LEADER, partition("orders/1")),
-            (&kinds::NO_LEADER, partition("prices/0")),
-            (&kinds::NO_MAJORITY, partition("controller")),
-            (&kinds::DISK_FULL, partition("orders/0")),
-            (&kinds::DISK_FULL, partition("prices/0")),
+            (Reason::NodeLost, ProblemSubject::Node(NodeId(2))),
+            (Reason::NoLeader, partition("orders/0")),
+            (Reason::NoLeader, partition("orders/1")),
+            (Reason::NoLeader, partition("prices/0")),
+            (Reason::NoMajority, partition("controller")),
+            (Reason::DiskFull, partition("orders/0")),
+            (Reason::DiskFull, partition("prices/0")),
         ]);
         let expected = [
             "disk_full,n1,alder,,,",
@@ -166,7 +175,7 @@ mod tests {
 
     #[test]
     fn culprits_beyond_the_limit_share_one_series() {
-        let leaderless = |number| (&kinds::NO_LEADER, partition(&format!("t{number}/0")));
+        let leaderless = |number| (Reason::NoLeader, partition(&format!("t{number}/0")));
         let found = series((0..3 * NAMED_MAX).map(leaderless).collect());
         assert_eq!(found.len(), NAMED_MAX + 1);
         assert_eq!(found[0], "no_leader,n1,alder,(other),,");

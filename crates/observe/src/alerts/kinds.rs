@@ -29,7 +29,7 @@ pub struct Kind {
     pub severity: Severity,
     /// The link to the runbook in the manual.
     pub runbook: &'static str,
-    /// The time for which a [`Symptom`](super::Symptom) must persist before the alert fires. It is zero if the code
+    /// The time for which a [`Problem`](crate::problem::Problem) must persist before the alert fires. It is zero if the code
     /// that detects this kind of problem applies its own delay.
     pub after: Duration,
 }

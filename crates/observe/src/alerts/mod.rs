@@ -4,28 +4,27 @@
 //!
 //! ```text
 //! ReplicaCounterSample ─▶ PartitionBaselines (a RollingBaseline for each quantity) ─▶ Finding ─▶ Alerts (one for each Cause)
-//! Symptom ─▶ SymptomTracker (those that last) ─▶ Condition ─▶ ServiceAlerts (one for each kind and subject)
+//! Problem ─▶ LastingProblems ─▶ ServiceAlerts (one for each kind and subject)
 //! ```
 
 mod culprits;
 pub mod kinds;
+mod lasting;
 mod partition;
 mod planned_stops;
 mod services;
 mod signal;
 mod space;
-mod symptoms;
 #[cfg(test)]
 mod tests;
 mod wording;
 
-pub use culprits::AlertSubject;
+pub use lasting::LastingProblems;
 pub use partition::{ReplicaCounterSample, ReplicaMetricBaselines};
 pub use planned_stops::AnnouncedNodeShutdowns;
-pub use services::{Condition, DAMAGE, DEAD_LETTERS, STUCK_GROUP, ServiceAlert, ServiceAlerts};
+pub use services::{ServiceAlert, ServiceAlerts};
 pub use signal::{Departure, Quantity};
 pub use space::FreeDiskSpaceHistory;
-pub use symptoms::{AlertSymptomTracker, Part, Symptom};
 
 use super::metrics::{Snapshot, catalogue};
 use duramen_model::{NodeId, Timestamp, TopicName};

@@ -40,7 +40,7 @@ pub use restored::{CorrectedGroupRecord, correction};
 pub use restoring::{StoredGroupOffset, partition_of_group};
 pub use share::{reencode_share, stored_share_settings};
 pub use step::GroupCoordinatorOptions;
-pub use topics::{TopicLookup, TopicMetadataVersion};
+pub use topics::{TopicIds, TopicLookup, TopicMetadataVersion};
 
 use super::memory::{LiveRecords, RoomToGrow};
 use super::state_machine::{
@@ -120,7 +120,7 @@ pub enum GroupCoordinatorRequest {
 }
 
 /// The response to a [`GroupCoordinatorRequest`].
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::TryInto)]
 pub enum GroupCoordinatorResponse {
     /// The response to [`GroupCoordinatorRequest::Group`].
     Group(Result<GroupResponse, GroupError>),

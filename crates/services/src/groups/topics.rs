@@ -12,14 +12,28 @@ use std::sync::Arc;
 
 /// Looks up the cluster's topics in this node's copy of the catalogue, which may be stale.
 pub trait TopicLookup: Send + Sync + fmt::Debug {
+    /// Looks a name up in one version of the catalogue.
+    fn find(&self, name: &TopicName) -> TopicIds;
+
     /// Returns the id of the topic with this name.
-    fn id_of(&self, name: &TopicName) -> Option<TopicId>;
+    fn id_of(&self, name: &TopicName) -> Option<TopicId> {
+        self.find(name).current
+    }
 
     /// Returns the catalogue's version, which changes with every catalogue update that affects committed offsets.
     fn version(&self) -> TopicMetadataVersion;
 
     /// Returns a new snapshot of the cluster's topics, or `None` if the snapshot `known` is still current.
     fn list(&self, known: &ClusterTopicsSnapshot) -> Option<ClusterTopicsSnapshot>;
+}
+
+/// The result of [`TopicLookup::find`].
+#[derive(Debug, Clone, Copy)]
+pub struct TopicIds {
+    /// The id of the topic that has the name.
+    pub current: Option<TopicId>,
+    /// The id of the newest topic of any name, even if it has been deleted.
+    pub newest: TopicId,
 }
 
 /// A version of the catalogue, for detecting changes to its topics.
@@ -39,7 +53,6 @@ impl ConsumerGroupWithOffsets {
     pub fn reconcile(&mut self, step: &mut GroupEventInputsAndEffects) {
         self.update_topic_list(step);
         let topics = Arc::clone(&step.topics);
-        // Read the version before any id. The catalogue can advance meanwhile, and a new topic must not look deleted.
         let version = topics.version();
         let is_confirmed = step.are_topics_confirmed;
         if self.reconciled.replace((version, is_confirmed)) == Some((version, is_confirmed)) {
@@ -48,10 +61,15 @@ impl ConsumerGroupWithOffsets {
         self.remove_offsets(
             // Keep offsets whose topic id is newer than this node's catalogue. An earlier coordinator may have known
             // topics that this node has not learned of yet.
-            |at, committed| match (committed.topic, topics.id_of(&at.topic)) {
-                (Some(own), Some(now)) => own < now && !is_injected(InjectedBug::PositionsByName),
-                (Some(own), None) => own <= version.newest,
-                (None, now) => is_confirmed && now.is_none(),
+            |at, committed| {
+                let TopicIds { current, newest } = topics.find(&at.topic);
+                match (committed.topic, current) {
+                    (Some(own), Some(now)) => {
+                        own < now && !is_injected(InjectedBug::PositionsByName)
+                    }
+                    (Some(own), None) => own <= newest,
+                    (None, now) => is_confirmed && now.is_none(),
+                }
             },
             step,
         );

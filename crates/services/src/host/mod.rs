@@ -8,6 +8,9 @@
 mod leader;
 mod pipeline;
 mod responses;
+mod unavailable;
+
+pub use unavailable::ServiceUnavailable;
 
 use super::memory::ServiceMemory;
 use super::replay_check::ReplayCheck;
@@ -39,20 +42,6 @@ const READ_BYTES_MAX: usize = 1 << 20;
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(10);
 /// The delay before retrying a failed read, if the error does not specify one.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-
-/// The reason why a service did not respond. None of the request's changes are known to be stored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum ServiceUnavailable {
-    /// This replica is not the leader. The request has changed nothing.
-    #[error("this node does not lead the service: send the request to the leader, or try again")]
-    NotLeader,
-    /// The service stopped or lost its leadership before it could respond. The request's changes may be stored.
-    #[error("the service was interrupted, and may have carried out the request")]
-    Interrupted,
-    /// The request queue is full.
-    #[error("{QUEUED_REQUESTS_MAX} requests are queued for this service: try again in a moment")]
-    Busy,
-}
 
 /// Delivers the outcome of a request. Dropping it reports [`ServiceUnavailable::Interrupted`].
 type ResponseSender<A> = oneshot::Sender<Result<A, ServiceUnavailable>>;
@@ -126,6 +115,28 @@ impl<S: ServiceStateMachine> ServiceHandle<S> {
         self.receive(receiver).await.unwrap_or(Err(ServiceUnavailable::Interrupted))
     }
 
+    /// Like [`ServiceHandle::request`], for a request whose response is always the variant that holds a `T`.
+    ///
+    /// # Errors
+    /// [`ServiceUnavailable`].
+    pub async fn call<T: TryFrom<S::Response>>(
+        &self,
+        request: S::Request,
+    ) -> Result<T, ServiceUnavailable> {
+        payload_of(self.request(request).await?)
+    }
+
+    /// Like [`ServiceHandle::call`], with the weaker guarantee of [`ServiceHandle::request_hint`].
+    ///
+    /// # Errors
+    /// [`ServiceUnavailable`].
+    pub async fn call_hint<T: TryFrom<S::Response>>(
+        &self,
+        request: S::Request,
+    ) -> Result<T, ServiceUnavailable> {
+        payload_of(self.request_hint(request).await?)
+    }
+
     /// Returns the offset of the newest record of each key, for services that do not keep all of their state in memory.
     /// An offset is valid until the host removes the record, or appends it again to shorten the log.
     ///
@@ -154,6 +165,13 @@ impl<S: ServiceStateMachine> ServiceHandle<S> {
             mpsc::error::TrySendError::Closed(_) => ServiceUnavailable::NotLeader,
         })
     }
+}
+
+/// A response of another type is a bug. The service has handled the request, so the outcome counts as unknown.
+fn payload_of<R, T: TryFrom<R>>(response: R) -> Result<T, ServiceUnavailable> {
+    let payload = T::try_from(response).map_err(|_| ServiceUnavailable::Interrupted);
+    debug_assert!(payload.is_ok(), "the response is no {}", std::any::type_name::<T>());
+    payload
 }
 
 /// The receiving end of a [`ServiceHandle`].

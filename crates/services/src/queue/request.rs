@@ -54,7 +54,7 @@ pub enum QueueShardRequest {
 }
 
 /// The response to a [`QueueShardRequest`].
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, derive_more::TryInto)]
 pub enum QueueShardResponse {
     /// The outcome for each enqueued message.
     Enqueued(Result<Vec<EnqueueOutcome>, QueueError>),

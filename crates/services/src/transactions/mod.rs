@@ -77,7 +77,7 @@ pub enum TransactionCoordinatorRequest {
 }
 
 /// The response to a [`TransactionCoordinatorRequest`].
-#[derive(Debug)]
+#[derive(Debug, derive_more::TryInto)]
 pub enum TransactionCoordinatorResponse {
     /// The response for the client. It may be sent once the markers, if any, are delivered.
     Granted(TxnCoordinatorResponse, Option<PendingTransactionMarker>),

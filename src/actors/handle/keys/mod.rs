@@ -31,9 +31,12 @@ impl PartitionHandle {
         &self,
         keys: &[Bytes],
         is_stale: bool,
+        turns: &tokio::sync::Semaphore,
     ) -> Result<Vec<Option<(Offset, Record)>>, KeyValueRequestError> {
         self.readable()?;
         let min_offset = if is_stale { Offset(0) } else { self.read_index().await? };
+        // The semaphore is never closed.
+        let _turn = turns.acquire().await;
         let mut found = vec![None; keys.len()];
         let mut bytes = 0;
         let mut memory = None;

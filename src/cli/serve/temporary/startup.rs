@@ -149,7 +149,7 @@ fn check_partitions_serving(node: &Node, nodes: usize) -> Result<(), String> {
             let replica = node.partitions().get(name.as_str(), number);
             replica.is_some_and(|replica| replica.readable().is_ok())
         };
-        let missing = match view.leader(group).0 {
+        let missing = match view.leader(group).node {
             _ if voters.count() < nodes.min(topic.replication_factor as usize) => {
                 "too few replicas"
             }

@@ -149,7 +149,7 @@ impl Fixture {
     fn decide(&mut self) -> Vec<PolicyEffect> {
         let Self { is_confirmed, has_work, .. } = *self;
         let (policy, view) = self.policy_with_view();
-        let mut effects = policy.reconcile(&view, is_confirmed);
+        let mut effects = policy.reconcile(&view, is_confirmed.then(|| view.env.targets()));
         effects.extend(policy.transfers.hand_over_if_full(&view));
         effects.extend(policy.transfers.hand_over_if_sick(&view));
         effects.extend(policy.broken_links.resign_if_stuck(&view));

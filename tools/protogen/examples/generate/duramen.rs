@@ -44,6 +44,7 @@ const SHOWN_AS_JSON: &[&str] = &[
     "KafkaFaults",
     "ClusterStatus",
     "NodeProblem",
+    "TroubleCode",
     "NodeStatus",
     "TopicDescription",
     "TopicSettings",

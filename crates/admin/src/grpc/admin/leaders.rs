@@ -48,7 +48,7 @@ impl AdminService {
         let _ = self.replica_control.transfer(group, Some(to));
         let mut changes = self.view.live.leaders.changes();
         let moved = async {
-            while self.view.leader(group).0 != Some(to.node()) {
+            while self.view.leader(group).node != Some(to.node()) {
                 // `changed` cannot fail, because `self` keeps the sender of the watch channel alive.
                 let _ = changes.changed().await;
             }
@@ -111,7 +111,7 @@ impl AdminService {
         group: GroupId,
         placement: &Placement,
     ) -> Result<ReplicaId, Refusal> {
-        let (leader, _) = self.view.leader(group);
+        let leader = self.view.leader(group).node;
         let successor = placement.staying().find(|replica| {
             replica.state == ReplicaState::Member
                 && Some(replica.id.node()) != leader
@@ -127,7 +127,7 @@ impl AdminService {
     }
 
     fn ineligibility_reason(&self, group: GroupId, node: NodeId) -> Option<&'static str> {
-        let (leader, _) = self.view.leader(group);
+        let leader = self.view.leader(group).node;
         if leader == Some(node) {
             return None;
         }

@@ -1595,6 +1595,9 @@ pub struct Alert {
     /// The page and section of the manual that say what to do.
     #[prost(string, tag = "9")]
     pub runbook: ::prost::alloc::string::String,
+    /// If the subject is `partitions` and only one is affected, its name.
+    #[prost(string, tag = "10")]
+    pub partition: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UsageRequest {}
@@ -2653,12 +2656,28 @@ pub struct ClusterStatus {
     /// Always true. The command line of version 0.5.0 needs that.
     #[prost(bool, tag = "41")]
     pub reports_node_problems: bool,
+    /// What each of the first `troubles` is about. The remaining ones are those of `node_problems`. Version 0.5.0 sends none.
+    #[prost(message, repeated, tag = "42")]
+    pub trouble_codes: ::prost::alloc::vec::Vec<TroubleCode>,
     /// The responding node's values of the settings that should be the same on all nodes.
     #[prost(map = "string, string", tag = "50")]
     pub shared_settings: ::std::collections::HashMap<
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+}
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TroubleCode {
+    /// For example node_lost, no_majority or catalogue_behind. More may be added.
+    #[prost(string, tag = "1")]
+    pub reason: ::prost::alloc::string::String,
+    /// The other member that has the problem, or 0.
+    #[prost(uint32, tag = "2")]
+    pub node: u32,
+    /// True if the problem is the responding node's own, so that its view of the cluster may be stale.
+    #[prost(bool, tag = "3")]
+    pub of_responder: bool,
 }
 /// A problem that impairs a node's ability to store or serve records.
 #[derive(serde::Serialize)]

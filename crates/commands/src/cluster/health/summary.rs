@@ -8,11 +8,9 @@ use crate::support::members::{ClusterMemberEndpoint, ClusterMemberQueryResult};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::escape::one_line;
 use duramen_model::released_texts::status::{NOT_THERE, THIS_NODE};
+use duramen_observe::problem::Reason;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-
-/// The cause that is reported for a node that lags behind. It is the only problem that a node cannot detect in itself.
-const LAGGING_CAUSE: &str = "behind";
 
 /// The health of a cluster, as it is printed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -29,24 +27,41 @@ fn is_from_member(status: &pb::ClusterStatus) -> bool {
     status.nodes.iter().any(|node| node.id == status.node && node.state != "removed")
 }
 
-/// Returns whether the node that sent `status` cannot reach `member`. A status has no code for that problem.
-fn cannot_reach(status: &pb::ClusterStatus, member: &ClusterMemberEndpoint) -> bool {
-    let start = format!("{member}{NOT_THERE}");
-    status.troubles.iter().any(|problem| problem.starts_with(&start))
+/// Returns the troubles of a status that are not those of its `node_problems`, each with its code.
+fn coded_troubles(status: &pb::ClusterStatus) -> impl Iterator<Item = (&String, pb::TroubleCode)> {
+    let count = status.troubles.len().saturating_sub(status.node_problems.len());
+    status.troubles[..count].iter().enumerate().map(|(place, trouble)| {
+        let code = status.trouble_codes.get(place).cloned();
+        (trouble, code.unwrap_or_else(|| code_of_released_text(status, trouble)))
+    })
+}
+
+/// Nodes of 0.5.0 send no codes.
+fn code_of_released_text(status: &pb::ClusterStatus, trouble: &str) -> pb::TroubleCode {
+    let mut members = status.nodes.iter().map(ClusterMemberEndpoint::from);
+    match members.find(|member| trouble.starts_with(&format!("{member}{NOT_THERE}"))) {
+        Some(lost) => pb::TroubleCode {
+            reason: Reason::NodeLost.name().into(),
+            node: lost.id,
+            of_responder: false,
+        },
+        None => {
+            pb::TroubleCode { of_responder: trouble.starts_with(THIS_NODE), ..Default::default() }
+        }
+    }
+}
+
+/// Returns whether the node that sent `status` cannot reach `member`.
+fn cannot_reach(status: &pb::ClusterStatus, member: u32) -> bool {
+    coded_troubles(status)
+        .any(|(_, code)| code.node == member && code.reason == Reason::NodeLost.name())
 }
 
 /// Returns the nodes that were removed, or that the sender of `status` cannot reach. A removed node remains a voter in
 /// each Raft group that lacks the majority to replace it.
 fn lost_nodes(status: &pb::ClusterStatus) -> BTreeSet<u32> {
-    let is_lost = |node: &&pb::NodeStatus| {
-        node.state == "removed" || cannot_reach(status, &ClusterMemberEndpoint::from(*node))
-    };
+    let is_lost = |node: &&pb::NodeStatus| node.state == "removed" || cannot_reach(status, node.id);
     status.nodes.iter().filter(is_lost).map(|node| node.id).collect()
-}
-
-/// Returns whether a problem concerns the reporting node itself, rather than the cluster as that node sees it.
-fn is_about_reporter(problem: &str) -> bool {
-    problem.starts_with(THIS_NODE)
 }
 
 /// Returns the members whose own status should be fetched too: all other members that the sender of `status` can reach.
@@ -55,7 +70,10 @@ pub fn members_to_query(status: &pb::ClusterStatus) -> Vec<ClusterMemberEndpoint
         return Vec::new();
     }
     let others = status.nodes.iter().filter(|it| it.id != status.node && it.state != "removed");
-    others.map(ClusterMemberEndpoint::from).filter(|member| !cannot_reach(status, member)).collect()
+    others
+        .map(ClusterMemberEndpoint::from)
+        .filter(|member| !cannot_reach(status, member.id))
+        .collect()
 }
 
 /// Collects the problems that the cluster's members report, without duplicates.
@@ -80,7 +98,8 @@ impl HealthProblemCollector {
         for problem in &status.node_problems {
             let is_second_hand =
                 problem.node != status.node && self.self_reporting.contains(&problem.node);
-            if is_second_hand && problem.cause != LAGGING_CAUSE {
+            // Lag is the only problem that a node cannot detect in itself.
+            if is_second_hand && problem.cause != Reason::Behind.name() {
                 continue;
             }
             if problem.all_replicas {
@@ -95,11 +114,8 @@ impl HealthProblemCollector {
         }
         self.outages.nodes.extend(lost_nodes(status));
         let is_first = self.cluster_problems.is_empty();
-        for trouble in &status.troubles {
-            if status.node_problems.iter().any(|problem| problem.sentence == *trouble) {
-                continue;
-            }
-            if is_about_reporter(trouble) {
+        for (trouble, code) in coded_troubles(status) {
+            if code.of_responder {
                 self.outages.nodes.insert(status.node);
                 self.node_problems.push(format!("{prefix}{trouble}"));
             } else if is_first {

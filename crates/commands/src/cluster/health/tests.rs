@@ -72,13 +72,22 @@ fn a_tolerance_of_zero_by_configuration_is_healthy_and_names_its_topic() {
 
 #[test]
 fn a_cause_that_all_members_see_is_one_line_and_costs_one_node() {
-    let lost = |node| pb::ClusterStatus {
+    let lost_at_0_5 = |node| pb::ClusterStatus {
         troubles: vec![format!("n5 (node 5) is not there: as n{node} sees it")],
         ..status(node)
     };
-    assert_eq!(members_to_query(&lost(1)).len(), 3);
+    let lost = |node| pb::ClusterStatus {
+        troubles: vec![format!("any words of n{node}")],
+        trouble_codes: vec![pb::TroubleCode {
+            reason: "node_lost".into(),
+            node: 5,
+            of_responder: false,
+        }],
+        ..status(node)
+    };
+    assert_eq!([lost(1), lost_at_0_5(1)].map(|it| members_to_query(&it).len()), [3, 3]);
     let behind = |node| with_problem(node, 5, "behind");
-    let reports: [&dyn Fn(u32) -> pb::ClusterStatus; 2] = [&lost, &behind];
+    let reports: [&dyn Fn(u32) -> pb::ClusterStatus; 3] = [&lost, &lost_at_0_5, &behind];
     for report in reports {
         let verdict = judge(&report(1), |node| Ok(report(node)));
         assert_eq!(verdict.problems.len(), 1, "{verdict:?}");

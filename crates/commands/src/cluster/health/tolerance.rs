@@ -1,6 +1,6 @@
 //! Computes how many more nodes a cluster can lose before a partition or the controller loses its majority.
 
-use duramen_client::wire::notes::{CONTROLLER_REPLICA, is_internal, merge_partitions};
+use duramen_client::wire::notes::{CONTROLLER_REPLICA, is_internal, shared_problem};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::AUDIT_TOPIC;
 use std::collections::BTreeSet;
@@ -55,7 +55,7 @@ pub fn unwritable_partitions(
     failed_disks: &BTreeSet<u32>,
 ) -> Vec<String> {
     const PROBLEM: &str = "no majority that can store records, because disks are full or stalled";
-    let mut problems = Vec::new();
+    let mut names = Vec::new();
     for topic in &status.topics {
         for partition in &topic.partitions {
             let mut voters = voter_nodes(partition);
@@ -63,12 +63,11 @@ pub fn unwritable_partitions(
             voters.retain(|node| !lost_nodes.contains(node));
             let writable = voters.iter().filter(|node| !failed_disks.contains(*node)).count();
             if voters.len() >= majority && writable < majority {
-                let name = format!("{}/{}", topic.name, partition.partition);
-                problems.push((name, PROBLEM.to_owned()));
+                names.push(format!("{}/{}", topic.name, partition.partition));
             }
         }
     }
-    merge_partitions(problems)
+    if names.is_empty() { names } else { vec![shared_problem(names, PROBLEM)] }
 }
 
 /// The number of further node failures that a cluster can tolerate, and the topic that limits this number.

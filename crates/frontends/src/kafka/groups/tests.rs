@@ -409,7 +409,7 @@ fn groups_are_listed_described_and_deleted_in_all_versions() {
         rebalanced_because: String::new(),
         rebalances_for: None,
         last_exit: None,
-resets: 0,
+        resets: 0,
         members: vec![member],
     });
     let request = |_| DescribeGroupsRequest::default().with_groups(vec![str("g").into()]);

@@ -27,11 +27,18 @@ const STALE_AGE: Duration = Duration::from_secs(15 * 60);
 #[derive(Debug)]
 pub struct ProviderKeys {
     provider: IdentityProvider,
-    keys: ArcSwapOption<TokenKeys>,
+    keys: ArcSwapOption<FetchedKeys>,
     status: watch::Sender<FetchStatus>,
     /// Maps the hash of a token whose key was missing to the number of the first fetch after its arrival.
     keyless_tokens: Mutex<HashMap<u64, u64>>,
     fetch_requests: Notify,
+}
+
+#[derive(Debug)]
+struct FetchedKeys {
+    keys: TokenKeys,
+    /// The number of the fetch that returned the keys, or 0 for saved keys.
+    fetch: u64,
 }
 
 /// The progress of the fetches, which are numbered from 1.
@@ -39,7 +46,6 @@ pub struct ProviderKeys {
 struct FetchStatus {
     last_begun: u64,
     last_finished: u64,
-    last_successful: u64,
     /// The time at which the keys were fetched, or the node started if there are none.
     fetched_at: Timestamp,
     last_error: Option<String>,
@@ -48,13 +54,8 @@ struct FetchStatus {
 impl ProviderKeys {
     /// Creates the state of a starting node, which has no keys yet.
     pub fn new(provider: IdentityProvider, now: Timestamp) -> Self {
-        let status = FetchStatus {
-            last_begun: 0,
-            last_finished: 0,
-            last_successful: 0,
-            fetched_at: now,
-            last_error: None,
-        };
+        let status =
+            FetchStatus { last_begun: 0, last_finished: 0, fetched_at: now, last_error: None };
         Self {
             provider,
             keys: ArcSwapOption::empty(),
@@ -81,10 +82,10 @@ impl ProviderKeys {
 
     /// Replaces the keys with the result of the current fetch or, before the first fetch, with saved ones.
     pub fn install(&self, keys: TokenKeys, fetched_at: Timestamp) {
-        self.keys.store(Some(Arc::new(keys)));
+        let fetch = self.status.borrow().last_begun;
+        self.keys.store(Some(Arc::new(FetchedKeys { keys, fetch })));
         self.status.send_modify(|status| {
             status.last_finished = status.last_begun;
-            status.last_successful = status.last_begun;
             status.fetched_at = fetched_at;
             status.last_error = None;
         });
@@ -109,20 +110,20 @@ impl ProviderKeys {
         let last_error = self.status.borrow().last_error.clone();
         if self.age(now) >= STALE_AGE {
             Some(last_error.unwrap_or_else(|| "no recent fetch has finished".into()))
-        } else if let Some(keys) = &*self.keys.load() {
-            keys.check_usable().err().map(|error| error.to_string())
+        } else if let Some(fetched) = &*self.keys.load() {
+            fetched.keys.check_usable().err().map(|error| error.to_string())
         } else {
             last_error
         }
     }
 
     pub(super) fn hold(&self, key: &KeyFingerprint) -> bool {
-        self.keys.load().as_ref().is_some_and(|keys| keys.hold(key))
+        self.keys.load().as_ref().is_some_and(|it| it.keys.hold(key))
     }
 
     /// Returns whether the token claims to be the provider's, but names a key that the node does not have.
     pub(super) fn lack_key_of(&self, token: &str) -> bool {
-        let is_missing = self.keys.load().as_ref().is_none_or(|keys| keys.lack_key_of(token));
+        let is_missing = self.keys.load().as_ref().is_none_or(|it| it.keys.lack_key_of(token));
         is_missing && self.provider.check_issuer(token).is_ok()
     }
 
@@ -142,11 +143,9 @@ impl ProviderKeys {
         token: &str,
         now: Timestamp,
     ) -> Option<Result<VerifiedToken, TokenError>> {
-        // Read the number first, so that the keys are at least as new as that fetch.
-        let last_successful = self.status.borrow().last_successful;
-        let result = match self.keys.load_full() {
-            Some(keys) => keys.verify(token, now),
-            None => Err(TokenError::UnknownKey),
+        let (result, last_successful) = match self.keys.load_full() {
+            Some(fetched) => (fetched.keys.verify(token, now), fetched.fetch),
+            None => (Err(TokenError::UnknownKey), 0),
         };
         match result {
             Err(TokenError::UnknownKey) => {

@@ -2,7 +2,7 @@
 
 use crate::groups::{
     AssignableTopic, ClusterTopicsSnapshot, GroupCoordinatorOptions, GroupCoordinatorRequest,
-    GroupCoordinatorResponse, GroupCoordinatorState, TopicLookup, TopicMetadataVersion,
+    GroupCoordinatorResponse, GroupCoordinatorState, TopicIds, TopicLookup, TopicMetadataVersion,
 };
 use crate::state_machine::{
     KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, ServiceStateMachine,
@@ -56,8 +56,9 @@ impl FakeTopicLookup {
 }
 
 impl TopicLookup for Mutex<FakeTopicLookup> {
-    fn id_of(&self, name: &TopicName) -> Option<TopicId> {
-        self.lock().numbers.get(name).copied()
+    fn find(&self, name: &TopicName) -> TopicIds {
+        let FakeTopicLookup { numbers, newest, .. } = &*self.lock();
+        TopicIds { current: numbers.get(name).copied(), newest: TopicId(*newest) }
     }
 
     fn version(&self) -> TopicMetadataVersion {

@@ -34,7 +34,7 @@ impl AffectedGroups {
         let counted = snapshot.members().filter(|(_, it)| it.is_in_maintenance()).map(|(id, _)| id);
         let mut groups = Self { counted: counted.collect(), ..Self::default() };
         for (group, impact) in snapshot.impacts_of_stopping(&catalogue, node) {
-            let has_successor = view.leader(group).0.is_some_and(|leader| leader != node);
+            let has_successor = view.leader(group).node.is_some_and(|leader| leader != node);
             let names = match impact {
                 StopImpact::KeepsMajority if has_successor => continue,
                 StopImpact::KeepsMajority => &mut groups.without_successor,

@@ -1,10 +1,10 @@
 //! Tests which kind of alert each explanation raises.
 
-use super::super::{NodeDiagnosticSnapshot, symptoms};
+use super::super::{NodeDiagnosticSnapshot, problems};
 use super::{NOW, calm, of_node};
 use duramen_model::{NodeId, Timestamp};
 use duramen_observe::Wait;
-use duramen_observe::alerts::Part;
+use duramen_observe::problem::ProblemSubject;
 use std::time::Duration;
 
 const HOUR_MS: i64 = 3_600_000;
@@ -12,20 +12,20 @@ const HOUR_MS: i64 = 3_600_000;
 fn kinds_with(change: impl FnOnce(&mut NodeDiagnosticSnapshot)) -> Vec<&'static str> {
     let mut facts = calm();
     change(&mut facts);
-    symptoms(&facts).into_iter().map(|symptom| symptom.kind.name).collect()
+    problems(&facts).into_iter().map(|problem| problem.alert().unwrap().name).collect()
 }
 
 #[test]
-fn an_idle_partition_without_a_majority_is_a_symptom() {
+fn an_idle_partition_without_a_majority_is_a_problem() {
     let mut facts = calm();
-    assert_eq!(symptoms(&facts), []);
+    assert_eq!(problems(&facts), []);
     facts.partitions[0].group.voters = (1..=3).map(|node| (NodeId(node), node == 1)).collect();
-    let [symptom] = &symptoms(&facts)[..] else { panic!("{:?}", symptoms(&facts)) };
+    let [problem] = &problems(&facts)[..] else { panic!("{:?}", problems(&facts)) };
     assert_eq!(
-        (symptom.kind.name, &symptom.part),
-        ("no_majority", &Part::Partition("log/0".into()))
+        (problem.alert().unwrap().name, &problem.subject),
+        ("no_majority", &ProblemSubject::Partition("log/0".into()))
     );
-    assert_eq!(symptom.sentence, format!("log/0: {}", of_node(&facts).sentence));
+    assert_eq!(problem.sentence, format!("log/0: {}", of_node(&facts).sentence));
     facts.cluster.is_removed = true;
     assert_eq!(kinds_with(|all| *all = facts), ["not_ready"]);
 }
@@ -117,7 +117,7 @@ fn an_expiring_ca_raises_the_alerts_of_a_certificate() {
 }
 
 #[test]
-fn tls_files_that_were_not_applied_are_a_symptom() {
+fn tls_files_that_were_not_applied_are_a_problem() {
     let found = kinds_with(|facts| {
         facts.early_warning_inputs.tls_problem = Some("node.pem: expired".into())
     });
@@ -125,7 +125,7 @@ fn tls_files_that_were_not_applied_are_a_symptom() {
 }
 
 #[test]
-fn stale_keys_of_the_identity_provider_are_a_symptom() {
+fn stale_keys_of_the_identity_provider_are_a_problem() {
     let found = kinds_with(|facts| {
         facts.early_warning_inputs.provider_keys_problem = Some("connection refused".into());
     });

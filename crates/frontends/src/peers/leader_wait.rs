@@ -1,6 +1,5 @@
 //! Waits between the attempts of a request that needs the leader of a service's partition.
 
-use crate::replicas::topics::NodeTopicService;
 use duramen_api::image::ImageReceiver;
 use duramen_api::live::LiveCluster;
 use duramen_guards::Backoff;
@@ -13,7 +12,7 @@ use tokio::time::timeout;
 const BACKOFF: Backoff = Backoff::doubling(Duration::from_millis(2), Duration::from_millis(100));
 
 /// Delays the retry of a request, but wakes it as soon as its topic exists or its partition has a new leader.
-pub(crate) struct LeaderChangeWaiter<'t> {
+pub(super) struct LeaderChangeWaiter<'t> {
     live: &'t LiveCluster,
     catalogues: ImageReceiver,
     /// The leader for which the request was last woken.
@@ -22,11 +21,7 @@ pub(crate) struct LeaderChangeWaiter<'t> {
 }
 
 impl<'t> LeaderChangeWaiter<'t> {
-    pub fn new(topics: &'t NodeTopicService) -> Self {
-        Self::watching(&topics.groups.view.live, topics.control().watch())
-    }
-
-    fn watching(live: &'t LiveCluster, catalogues: ImageReceiver) -> Self {
+    pub fn new(live: &'t LiveCluster, catalogues: ImageReceiver) -> Self {
         Self { live, catalogues, last_leader: None, backoff: BACKOFF }
     }
 
@@ -75,7 +70,7 @@ mod tests {
         let live = LiveCluster::default();
         let (_catalogue, catalogues) = watch::channel(Arc::default());
         let group = GroupId::partition_of(TopicId(7), 0);
-        let mut wait = LeaderChangeWaiter::watching(&live, catalogues);
+        let mut wait = LeaderChangeWaiter::new(&live, catalogues);
         live.leaders.learn(group, Term(1), Some(ReplicaId::FIRST));
         assert_eq!(wait.until_changed(Some(group)).now_or_never(), Some(()));
 
@@ -92,7 +87,7 @@ mod tests {
     fn a_new_catalogue_wakes_a_request_that_has_no_topic_yet() {
         let live = LiveCluster::default();
         let (catalogue, catalogues) = watch::channel(Arc::default());
-        let mut wait = LeaderChangeWaiter::watching(&live, catalogues);
+        let mut wait = LeaderChangeWaiter::new(&live, catalogues);
         assert_eq!(wait.until_changed(None).now_or_never(), None);
         catalogue.send_replace(Arc::default());
         assert_eq!(wait.until_changed(None).now_or_never(), Some(()));
