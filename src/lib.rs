@@ -13,10 +13,10 @@
 
 #![warn(missing_docs)]
 
-pub mod log;
 pub mod testing;
 
 pub use duramen_guards as guards;
+pub use duramen_log as log;
 
 /// The client, and the protocol that it speaks.
 pub mod wire {
@@ -48,30 +48,9 @@ struct QueueGuideDoctests;
 
 // The modules below are internal. Some are public only for the binary and the integration tests.
 #[doc(hidden)]
-pub mod actors;
-#[doc(hidden)]
-pub mod backup;
-mod clustering;
-#[doc(hidden)]
 pub mod diagnosis;
-mod history;
-mod hosting;
-mod integrity;
-mod memory;
 mod metrics;
-mod mirror;
 #[doc(hidden)]
 pub mod node;
 #[doc(hidden)]
-pub mod partition;
-#[doc(hidden)]
 pub mod ports;
-#[doc(hidden)]
-pub mod raft;
-mod recovery;
-mod replicas;
-mod security;
-#[doc(hidden)]
-pub mod tiering;
-mod transactions;
-mod tree;

@@ -6,8 +6,8 @@
 //! decides when to retry.
 
 use super::log::history::compaction_run::CompactionRunTask;
-use crate::history::CompactionRunOutcome;
 use actix::prelude::*;
+use duramen_history::CompactionRunOutcome;
 use duramen_observe::{Mail, MailLoad, Recorder, Stamp};
 use duramen_supervision::{
     ActorEnv, ActorRef, ActorThread, Admission, ChildSpec, ExitReason, InstanceAddr, Reply,
@@ -40,7 +40,7 @@ fn spec() -> ChildSpec {
 
 /// A handle to the node's compactor. It stays valid when the actor restarts.
 #[derive(Debug)]
-pub(crate) struct Compactor {
+pub struct Compactor {
     pub actor: ActorRef<CompactorActor>,
     shared: Arc<SharedCompactorState>,
 }
@@ -104,7 +104,7 @@ struct PassPanicked {
     exit: ExitReason,
 }
 
-pub(crate) struct CompactorActor {
+pub struct CompactorActor {
     env: ActorEnv<Self>,
     shared: Arc<SharedCompactorState>,
     recorder: Arc<Recorder>,

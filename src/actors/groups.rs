@@ -3,9 +3,9 @@
 pub use duramen_api::replicas::Undelivered;
 
 use super::raft::{Committed, FromPeer, RaftActor, SharedHeartbeats, TargetMembersChanged};
-use crate::raft::TargetMembers;
 use arc_swap::ArcSwap;
 use duramen_model::{CommitNotice, GroupId, PeerMessage, ReplicaId};
+use duramen_raft::TargetMembers;
 use duramen_supervision::ActorRef;
 use parking_lot::RwLock;
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ pub struct Groups {
     /// A Raft member with a higher incarnation is newer than those lists, so a leader must not remove it for being
     /// absent from them.
     pub planned_incarnation: Arc<AtomicU32>,
-    pub(crate) heartbeats: Arc<SharedHeartbeats>,
+    pub heartbeats: Arc<SharedHeartbeats>,
 }
 
 /// A Raft replica that this node hosts.

@@ -10,10 +10,10 @@
 use super::handle::PartitionHandle;
 use super::log::{LogActor, RunRetention};
 use super::task::blocking;
-use crate::log::SpaceAccount;
 use crate::partition::facts::CLIENT_STUCK;
 use actix::prelude::*;
 use duramen_api::readers::ReaderWait;
+use duramen_log::SpaceAccount;
 use duramen_model::{Clock, Offset, Term, with_causes};
 use duramen_supervision::{ActorEnv, ActorPath, ActorRef, ChildSpec, Restart};
 use slog::{Logger, debug, warn};

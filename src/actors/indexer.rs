@@ -5,7 +5,7 @@ use super::task::TracedTaskStep;
 use crate::partition::table::{IndexState, StableOrUnstableSection, Table, keyed_records};
 use duramen_api::partition::{Isolation, PartitionApi, ReadError};
 use duramen_guards::Backoff;
-use duramen_metadata::{coverage_point, knob};
+use duramen_hooks::{coverage_point, knob};
 use duramen_model::Offset;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ const NO_ROOM_BACKOFF: Backoff =
     Backoff::doubling(Duration::from_secs(15), Duration::from_secs(600));
 
 /// Keeps the table's index up to date. Never returns.
-pub(crate) async fn follow(table: Arc<Table>, partition: PartitionHandle) {
+pub async fn follow(table: Arc<Table>, partition: PartitionHandle) {
     let mut moves = partition.watch();
     let mut while_unavailable = UNAVAILABLE_BACKOFF;
     let mut after_error = ERROR_BACKOFF;

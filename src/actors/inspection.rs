@@ -1,13 +1,13 @@
 //! Shows the simulation the state of each replica, which it compares with the replica's files and with other replicas.
 //!
-//! This complements `duramen_metadata::raft_events` for the types of this crate. Without the feature `injected-bugs`,
+//! This complements `duramen_hooks::raft_events` for the types of this crate. Without the feature `injected-bugs`,
 //! which only tests enable, no inspector is ever called.
 
-use crate::log::Log;
-use crate::log::producers::ProducerTable;
-use crate::raft::HardState;
-use duramen_metadata::injected::IS_OWN_TEST_BUILD;
+use duramen_hooks::injected::IS_OWN_TEST_BUILD;
+use duramen_log::Log;
+use duramen_log::producers::ProducerTable;
 use duramen_model::{GroupId, Offset, RaftIndex, ReplicaId};
+use duramen_raft::HardState;
 use std::sync::OnceLock;
 
 /// Inspects all replicas in this process. Each call is made on the thread that owns the state.

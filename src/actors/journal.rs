@@ -3,9 +3,9 @@
 //! run on the log pool instead, and are recorded for debugging under the path `journal/rounds`.
 
 use super::log::{IoPool, JournalHost, LogActor, SyncSegment, Work};
-use crate::log::LogError;
-use crate::log::journal::{JournalTrouble, LogKey};
 use actix::prelude::*;
+use duramen_log::LogError;
+use duramen_log::journal::{JournalTrouble, LogKey};
 use duramen_model::with_causes;
 use duramen_supervision::{ActorEnv, ActorRef, ChildSpec, ExitReason, Restart, receives};
 use slog::{debug, warn};

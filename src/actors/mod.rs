@@ -1,5 +1,5 @@
 //! The node's actors. Each has one file or folder, with its messages, handlers and restart policy. Actors contain
-//! little logic: pure state machines such as [`crate::raft`] make the decisions, and a thread pool does blocking work.
+//! little logic: pure state machines such as [`duramen_raft`] make the decisions, and a thread pool does blocking work.
 //!
 //! Start with the two actors of a partition, [`raft`] and [`log`]. Front ends use them through [`handle`], and
 //! peers through [`groups`]. What they publish is in [`crate::partition`].
@@ -20,21 +20,22 @@ macro_rules! mail_named {
     };
 }
 
-pub(crate) mod compactor;
+pub mod compactor;
 pub mod controller;
 pub mod groups;
 pub mod handle;
-pub(crate) mod housekeeping;
-pub(crate) mod indexer;
+pub mod housekeeping;
+pub mod indexer;
 pub mod inspection;
-pub(crate) mod journal;
+pub mod journal;
 pub mod log;
-pub(crate) mod membership;
-pub(crate) mod placeholder;
+pub mod membership;
+pub mod partition;
+pub mod placeholder;
 pub mod plugins;
 pub mod raft;
 pub mod replicator;
-pub(crate) mod task;
+pub mod task;
 pub mod tiering;
 
 /// Lets the other actors of this thread handle the messages that they already have, so that their output can be sent or

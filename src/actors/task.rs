@@ -7,7 +7,7 @@
 pub use duramen_api::blocking::blocking;
 
 use actix::prelude::*;
-use duramen_metadata::knob;
+use duramen_hooks::knob;
 use duramen_model::Disposition;
 use duramen_observe::{Answer, MailLoad, Receipt, Recorder, Stamp};
 use duramen_supervision::{ActorEnv, Backoff, ChildSpec, Restart};
@@ -177,7 +177,7 @@ impl TracedTaskStep {
 
 /// Runs a computation over `items` partitions or ACLs. If they are many, it runs on a separate thread, so that it does not
 /// delay the other actors on the caller's thread.
-pub(crate) async fn blocking_if_large<T: Send + 'static>(
+pub async fn blocking_if_large<T: Send + 'static>(
     items: usize,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
@@ -185,7 +185,7 @@ pub(crate) async fn blocking_if_large<T: Send + 'static>(
 }
 
 /// Returns whether visiting this many partitions or ACLs takes too long for an actor's thread.
-pub(crate) fn is_large(items: usize) -> bool {
+pub fn is_large(items: usize) -> bool {
     items > knob!("control.inline-items", INLINE_ITEMS_MAX, [0])
 }
 

@@ -1,42 +1,42 @@
 //! Implements `duramen log` and `duramen explain` on a node: changes its log levels, and gathers the state from which
 //! explanations are derived.
 
-use crate::actors::log::history::NodeHistoryState;
-use crate::actors::log::{IoPool, OversizedReplicaReport};
-use crate::actors::tiering::SharedObjectStoreHandle;
-use crate::backup::node::LastBackupTimeFile;
-use crate::clustering::advertise::is_loopback;
 use crate::diagnosis::explain::{
     ClusterStateSeenByNode, EarlyWarningInputs, Explanation, MemoryPoolUsage,
     NodeDiagnosticSnapshot, PartitionFacts, PortConnectionUsage, RemotePartitionInfo, Subject,
     ThrottledClientInfo, explain, problems,
 };
-use crate::hosting::groups::metrics::GroupMetrics;
-use crate::hosting::queues::failures::JobResultAppendFailures;
-use crate::integrity::IntegrityChecker;
-use crate::log::journal::LogKey;
 use crate::metrics::space::DiskSpaceMonitor;
 use crate::metrics::throughput::AppendThroughputCounter;
-use crate::partition::rollback::RollbackFlag;
 use crate::ports::{RunningFrontendPort, RunningFrontendPorts};
-use crate::replicas::LocalReplicaRegistry;
-use crate::replicas::group_health::{RaftGroupHealth, name_of};
-use crate::replicas::shards::ShardThreadsView;
-use crate::security::certificates::NodeCertificates;
-use crate::transactions::metrics::TransactionMetrics;
+use duramen_actors::log::history::NodeHistoryState;
+use duramen_actors::log::{IoPool, OversizedReplicaReport};
+use duramen_actors::partition::rollback::RollbackFlag;
+use duramen_actors::tiering::SharedObjectStoreHandle;
 use duramen_api::observe::{LogLevelControl, ShardsReport, Usage, WaitReasonExplainer};
 use duramen_api::partition::PartitionState;
-use duramen_frontends::cluster::describe_handover;
-use duramen_frontends::kafka::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, listener_label};
-use duramen_frontends::net::authenticator::Authenticator;
-use duramen_frontends::net::quota::{ClientQuotaEnforcer, ClientQuotaIdentity, ThrottledClient};
+use duramen_backup::node::LastBackupTimeFile;
+use duramen_cluster::kafka_labels::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, listener_label};
+use duramen_cluster::view::describe_handover;
+use duramen_log::journal::LogKey;
 use duramen_metadata::cluster::{Catalogue, INTERNAL, NodeState};
 use duramen_model::GroupId;
 use duramen_model::memory::MemoryBudget;
+use duramen_net::authenticator::Authenticator;
+use duramen_net::quota::{ClientQuotaEnforcer, ClientQuotaIdentity, ThrottledClient};
 use duramen_observe::problem::Problem;
 use duramen_observe::{Hub, InvalidRequestLog};
 use duramen_ops::logger::{LevelSpec, LogControl};
 use duramen_ops::settings::Settings;
+use duramen_runtime::clustering::advertise::is_loopback;
+use duramen_runtime::hosting::groups::metrics::GroupMetrics;
+use duramen_runtime::hosting::queues::failures::JobResultAppendFailures;
+use duramen_runtime::integrity::IntegrityChecker;
+use duramen_runtime::replicas::LocalReplicaRegistry;
+use duramen_runtime::replicas::group_health::{RaftGroupHealth, name_of};
+use duramen_runtime::replicas::shards::ShardThreadsView;
+use duramen_runtime::security::certificates::NodeCertificates;
+use duramen_runtime::transactions::metrics::TransactionMetrics;
 use duramen_supervision::TreeHandle;
 use std::collections::BTreeMap;
 use std::sync::Arc;

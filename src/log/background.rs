@@ -14,12 +14,12 @@ use super::index::SegmentIndex;
 use super::journal::PerLogJournalHandle;
 use super::segment::Segment;
 use super::space::SpaceAccount;
-use duramen_metadata::coverage_point;
+use duramen_hooks::coverage_point;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
 /// A sync of the active segment that has yet to run.
-pub(crate) struct SegmentSync {
+pub struct SegmentSync {
     segment: Arc<Segment>,
     mark: DurableLogPosition,
     journal_position: u64,
@@ -30,14 +30,14 @@ pub(crate) struct SegmentSync {
 
 /// Proof that a segment was synced up to a position.
 #[derive(Debug)]
-pub(crate) struct SyncedPosition {
+pub struct SyncedPosition {
     segment: Weak<Segment>,
     mark: DurableLogPosition,
     journal_position: u64,
 }
 
 /// A checkpoint that has yet to be written.
-pub(crate) struct CheckpointWrite {
+pub struct CheckpointWrite {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     index: Arc<SegmentIndex>,
@@ -54,7 +54,7 @@ pub(super) struct PendingCheckpoint {
 }
 
 /// The deletion of segments that lie before the start in the log's checkpoint. If it is cut short, recovery completes it.
-pub(crate) struct SegmentRemoval {
+pub struct SegmentRemoval {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) space: Arc<SpaceAccount>,
     pub(super) directory: PathBuf,
@@ -105,7 +105,7 @@ impl CheckpointWrite {
 
 impl Log {
     /// Prepares a sync of the entries that have been written so far.
-    pub(crate) fn begin_sync(&self) -> SegmentSync {
+    pub fn begin_sync(&self) -> SegmentSync {
         let mark = self.active.mark();
         SegmentSync {
             segment: Arc::clone(&self.active.segment),
@@ -120,7 +120,7 @@ impl Log {
     }
 
     /// Advances the durable position, and lets the journal drop its copies of the entries before it.
-    pub(crate) fn finish_sync(&mut self, synced: &SyncedPosition) {
+    pub fn finish_sync(&mut self, synced: &SyncedPosition) {
         // A truncation, a reset and a roll each replace the active `Segment`, and leave the whole log durable.
         let is_current = std::ptr::eq(synced.segment.as_ptr(), Arc::as_ptr(&self.active.segment))
             || is_injected(InjectedLogBug::SyncOutlivesCut);
@@ -141,7 +141,7 @@ impl Log {
     ///
     /// # Errors
     /// As [`Log::checkpoint`].
-    pub(crate) fn begin_checkpoint(
+    pub fn begin_checkpoint(
         &mut self,
         sync: Option<&SegmentSync>,
     ) -> Result<CheckpointWrite, LogError> {
@@ -154,7 +154,7 @@ impl Log {
     ///
     /// # Errors
     /// As [`Log::checkpoint`].
-    pub(crate) fn finish_checkpoint(&mut self) -> Result<(), LogError> {
+    pub fn finish_checkpoint(&mut self) -> Result<(), LogError> {
         let Some(pending) = self.pending_checkpoint.take() else { return Ok(()) };
         if self.poison_unless_full(pending.write.finish())? {
             self.persisted = pending.content;
@@ -163,7 +163,7 @@ impl Log {
     }
 
     /// Prepares a write of the producer table. A reset cancels it, because it would overwrite the snapshot's table.
-    pub(crate) fn begin_table_write(&mut self) -> Arc<CancellableWrite> {
+    pub fn begin_table_write(&mut self) -> Arc<CancellableWrite> {
         let write = CancellableWrite::new(self);
         self.table_write = Arc::downgrade(&write);
         write

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 /// Orders a background write before the writer's own changes to the same file. Once [`CancellableWrite::cancel`] has
 /// returned, the background write has either finished or will never begin.
 #[derive(Debug)]
-pub(crate) struct CancellableWrite {
+pub struct CancellableWrite {
     /// Locked for the duration of the write.
     state: Mutex<WriteState>,
     health: Arc<LogHealth>,
@@ -22,6 +22,7 @@ struct WriteState {
 }
 
 impl CancellableWrite {
+    /// Creates a write whose failure poisons `log`.
     pub fn new(log: &Log) -> Arc<Self> {
         Arc::new(Self { state: Mutex::default(), health: Arc::clone(&log.health) })
     }

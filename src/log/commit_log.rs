@@ -145,7 +145,7 @@ impl Log {
     }
 
     /// Like [`Log::open`], but calls `before_cut` before recovery cuts an unreadable end off the log.
-    pub(crate) fn open_announcing_cut(
+    pub fn open_announcing_cut(
         disk: Arc<dyn Disk>,
         clock: Arc<dyn Clock>,
         directory: &Path,
@@ -300,7 +300,7 @@ impl Log {
     }
 
     /// Rebuilds the indexes that were found to be wrong, and saves rebuilt time indexes. Fails like [`Log::checkpoint`].
-    pub(crate) fn repair_indexes(&mut self) -> Result<(), LogError> {
+    pub fn repair_indexes(&mut self) -> Result<(), LogError> {
         self.check_alive()?;
         let outcome = self.rebuild_suspect_indexes().and_then(|()| self.save_times());
         self.poison_unless_full(outcome)
@@ -400,7 +400,7 @@ impl Log {
     }
 
     /// Returns how many of `entries` fit into the active segment before a new one must begin.
-    pub(crate) fn count_fitting_entries(&self, entries: &[Entry]) -> usize {
+    pub fn count_fitting_entries(&self, entries: &[Entry]) -> usize {
         // A write that may use the disk reserve does not roll a segment because of its age. The new segment would take
         // more space than the entries themselves.
         if self.is_aged() && self.priority == Priority::Records {
@@ -419,7 +419,7 @@ impl Log {
     }
 
     /// True when the active segment holds records and has reached its maximum age.
-    pub(crate) fn is_aged(&self) -> bool {
+    pub fn is_aged(&self) -> bool {
         // A segment that was created while the clock was far ahead must not stay open until that day.
         let age_ms = self.clock.wall().0.abs_diff(self.active.created_at.0);
         let holds_records = self.next_offset() > self.active.segment.base;

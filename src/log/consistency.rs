@@ -152,7 +152,7 @@ impl Log {
 
 impl LogView {
     /// Returns whether the index of some segment is waiting to be rebuilt.
-    pub(crate) fn has_suspect_index(&self) -> bool {
+    pub fn has_suspect_index(&self) -> bool {
         self.segments.load().iter().any(|segment| segment.is_index_suspect.load(Ordering::Relaxed))
     }
 }

@@ -1,9 +1,12 @@
 //! Deliberate bugs that tests inject into the log, to prove that the tests would detect such bugs. Outside of tests,
 //! `is_injected` is always false, and the compiler removes the calls.
 
+use duramen_hooks::injected::{self, IS_OWN_TEST_BUILD, InjectedBug};
+use std::cell::Cell;
+
 /// A bug that a test can inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum InjectedLogBug {
+pub enum InjectedLogBug {
     /// Checksums of stored bytes are not verified.
     IgnoreChecksums,
     /// Recovery also drops the last whole frame before the first bad position.
@@ -38,35 +41,23 @@ pub(crate) enum InjectedLogBug {
     CheckpointNotCancelled,
 }
 
-#[cfg(test)]
-pub(crate) use injected::{is_injected, with_injected};
+thread_local!(static INJECTED: Cell<Option<InjectedLogBug>> = const { Cell::new(None) });
 
-/// Returns whether the cluster simulation has injected `bug`. It can inject only `JournalNotSynced` into the log.
-#[cfg(not(test))]
-pub(super) fn is_injected(bug: InjectedLogBug) -> bool {
-    use duramen_metadata::injected::{InjectedBug as OfNodes, is_injected};
-    bug == InjectedLogBug::JournalNotSynced && is_injected(OfNodes::JournalNotSynced)
+/// Runs `run` with `bug` injected on this thread.
+pub fn with_injected<T>(bug: InjectedLogBug, run: impl FnOnce() -> T) -> T {
+    INJECTED.set(Some(bug));
+    let outcome = run();
+    INJECTED.set(None);
+    outcome
 }
 
-#[cfg(test)]
-mod injected {
-    use super::InjectedLogBug;
-    use std::cell::Cell;
-
-    thread_local!(static INJECTED: Cell<Option<InjectedLogBug>> = const { Cell::new(None) });
-
-    /// Runs `run` with `bug` injected on this thread.
-    pub fn with_injected<T>(bug: InjectedLogBug, run: impl FnOnce() -> T) -> T {
-        INJECTED.set(Some(bug));
-        let outcome = run();
-        INJECTED.set(None);
-        outcome
-    }
-
-    /// True while a test injects `bug` on this thread.
-    pub fn is_injected(bug: InjectedLogBug) -> bool {
-        INJECTED.get() == Some(bug)
-    }
+/// Returns whether a test injects `bug` on this thread. The cluster simulation can inject only `JournalNotSynced`.
+pub(crate) fn is_injected(bug: InjectedLogBug) -> bool {
+    let is_simulated = || {
+        bug == InjectedLogBug::JournalNotSynced
+            && injected::is_injected(InjectedBug::JournalNotSynced)
+    };
+    (cfg!(test) || IS_OWN_TEST_BUILD) && (INJECTED.get() == Some(bug) || is_simulated())
 }
 
 #[cfg(test)]

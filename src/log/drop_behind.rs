@@ -13,7 +13,7 @@ const STEP_BYTES: u64 = 2 << 20;
 
 impl Log {
     /// Releases the data that the last append, of `appended_bytes`, has moved out of the active segment's cached tail.
-    pub(crate) fn drop_behind(&self, appended_bytes: u64) {
+    pub fn drop_behind(&self, appended_bytes: u64) {
         let segment = &self.active.segment;
         self.active.store.release_cache(released_range(segment.extent().bytes, appended_bytes));
     }

@@ -9,12 +9,12 @@ use duramen_model::{Offset, RaftIndex};
 use std::sync::Arc;
 
 /// The minimum number of files into which the retention size is divided, because retention removes only whole files.
-pub(crate) const FILES_PER_RETENTION: u64 = 4;
+pub const FILES_PER_RETENTION: u64 = 4;
 /// The minimum size at which a segment is closed early. It equals the lowest `log.segment_bytes_max`.
 const EARLY_ROLL_BYTES_MIN: u64 = 64 << 10;
 
 /// Returns the size at which to roll segments, so that retention can keep the log close to `retention_bytes`.
-pub(crate) fn segment_bytes_for(retention_bytes: u64) -> u64 {
+pub fn segment_bytes_for(retention_bytes: u64) -> u64 {
     (retention_bytes / FILES_PER_RETENTION).max(EARLY_ROLL_BYTES_MIN)
 }
 
@@ -22,7 +22,7 @@ pub(crate) fn segment_bytes_for(retention_bytes: u64) -> u64 {
 ///
 /// Normally it should as soon as the partition exceeds its limit. A file that is larger than a segment for this limit
 /// may hold most of the records. As in Kafka, it is deleted only if the whole limit remains afterwards.
-pub(crate) fn is_surplus(oldest_bytes: u64, size_bytes: u64, limit_bytes: u64) -> bool {
+pub fn is_surplus(oldest_bytes: u64, size_bytes: u64, limit_bytes: u64) -> bool {
     if oldest_bytes <= segment_bytes_for(limit_bytes) {
         size_bytes > limit_bytes
     } else {
@@ -32,7 +32,7 @@ pub(crate) fn is_surplus(oldest_bytes: u64, size_bytes: u64, limit_bytes: u64) -
 
 /// Like [`is_surplus`], for a segment. A limit below the smallest segment size cannot keep any closed segment, so it is
 /// a request to empty the partition, and spares no large segment either.
-pub(crate) fn is_surplus_segment(oldest_bytes: u64, size_bytes: u64, limit_bytes: u64) -> bool {
+pub fn is_surplus_segment(oldest_bytes: u64, size_bytes: u64, limit_bytes: u64) -> bool {
     limit_bytes < EARLY_ROLL_BYTES_MIN && size_bytes > limit_bytes
         || is_surplus(oldest_bytes, size_bytes, limit_bytes)
 }
@@ -91,20 +91,20 @@ impl Log {
 
 impl LogView {
     /// Returns the current size of the active segment, and the size at which it will be rolled.
-    pub(crate) fn open_segment(&self, segment_bytes_max: u64) -> (u64, u64) {
+    pub fn open_segment(&self, segment_bytes_max: u64) -> (u64, u64) {
         self.segments.load().last().map_or((0, segment_bytes_max), |open| {
             (open.extent().bytes, self.bytes_max_of(open.base, segment_bytes_max))
         })
     }
 
     /// Returns the size of the oldest segment, if it is closed.
-    pub(crate) fn oldest_closed_bytes(&self) -> Option<u64> {
+    pub fn oldest_closed_bytes(&self) -> Option<u64> {
         let segments = self.segments.load();
         (segments.len() > 1).then(|| segments[0].extent().bytes)
     }
 
     /// Returns the last entry and the end offset of the oldest segment, if it is closed.
-    pub(crate) fn oldest_closed_end(&self) -> Option<(RaftIndex, Offset)> {
+    pub fn oldest_closed_end(&self) -> Option<(RaftIndex, Offset)> {
         let segments = self.segments.load();
         (segments.len() > 1).then(|| (segments[0].last_index(), segments[0].extent().next))
     }

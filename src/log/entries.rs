@@ -61,7 +61,7 @@ impl LogView {
 
     /// Returns the size of the entries from `first` to the end of the log. Returns `None` if `first` is not in the log,
     /// or if the files of its segment are closed. Never blocks.
-    pub(crate) fn bytes_from(&self, first: RaftIndex) -> Option<u64> {
+    pub fn bytes_from(&self, first: RaftIndex) -> Option<u64> {
         let segments = self.segments.load();
         let segment = segment_containing(&segments, first)?;
         let extent = segment.extent();
@@ -83,14 +83,14 @@ impl LogView {
     }
 
     /// Like [`LogView::end_of`], but reopens the segment's index if necessary, which blocks.
-    pub(crate) fn load_end_of(&self, index: RaftIndex) -> Option<Offset> {
+    pub fn load_end_of(&self, index: RaftIndex) -> Option<Offset> {
         self.find_end(index, ReadMode::Blocking)
     }
 
     /// Lets [`LogView::end_of`] find the ends of `commit` and of the newest entries after it, even if their files are
     /// closed. A restarted replica needs them to publish its high watermark without blocking. If it commits an entry in
     /// between, the high watermark follows with a later commit. Only the log's writer may call this, and it blocks.
-    pub(crate) fn keep_ends_from(&self, commit: RaftIndex) {
+    pub fn keep_ends_from(&self, commit: RaftIndex) {
         let last = self.last_index().0;
         let newest = commit.0.max(last.saturating_sub(KEPT_ENDS_MAX)).saturating_add(1)..=last;
         let indexes = std::iter::once(commit).chain(newest.map(RaftIndex));

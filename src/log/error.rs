@@ -114,7 +114,7 @@ impl LogError {
     }
 
     /// Returns whether a read needed to reopen a segment that the node had removed meanwhile.
-    pub(crate) fn is_stale_read(&self) -> bool {
+    pub fn is_stale_read(&self) -> bool {
         let Self::ReadFailed { source, .. } = self else { return false };
         source.kind() == io::ErrorKind::StaleNetworkFileHandle
     }
@@ -142,7 +142,7 @@ fn disk_full_hint(needed_bytes: u64, free_bytes: u64, reserve_bytes: u64) -> &'s
 }
 
 /// Returns whether an operation failed because the disk is full or the user's disk quota is exhausted.
-pub(crate) fn is_full(error: &io::Error) -> bool {
+pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 

@@ -323,7 +323,7 @@ pub(super) fn partition_point(mut low: u64, mut high: u64, below: impl Fn(u64) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::disk::{Disk, RealDisk};
+    use crate::disk::{Disk, RealDisk};
 
     #[test]
     fn entries_are_read_alike_before_and_after_they_reach_the_file() {

@@ -35,7 +35,7 @@ impl Local {
 
     /// Returns the end offset and the newest timestamp of each cold file and closed segment. Skips segments whose time
     /// index is not in memory, until retention has reached them.
-    pub(crate) fn closed_files(&self) -> Vec<(Offset, Timestamp)> {
+    pub fn closed_files(&self) -> Vec<(Offset, Timestamp)> {
         let cold = self.cold.list().files.iter().map(|file| (file.end, file.newest));
         let segments = self.log.segments.load();
         let closed = segments[..segments.len() - 1]
@@ -59,11 +59,12 @@ impl Local {
 
     /// Estimates the size of the records after the cold files. Excludes segments that are still in the log although
     /// compaction has already moved their records to cold files.
-    pub(crate) fn bytes_after_cold(&self) -> u64 {
+    pub fn bytes_after_cold(&self) -> u64 {
         self.bytes_from(self.cold.end())
     }
 
-    pub(crate) fn reader(&self) -> LocalRecordReader<'_> {
+    /// Returns a reader of the cold files and the log together.
+    pub fn reader(&self) -> LocalRecordReader<'_> {
         LocalRecordReader { log: &self.log, cold: &self.cold }
     }
 }
@@ -71,14 +72,17 @@ impl Local {
 /// A blocking reader of a replica's local records. It reads offsets below the end of `cold` from the cold files, and
 /// later offsets from the log.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct LocalRecordReader<'l> {
+pub struct LocalRecordReader<'l> {
+    /// The replica's log.
     pub log: &'l LogView,
     pub cold: &'l ColdView,
 }
 
 /// Batches that were read, and the offsets that they cover.
-pub(crate) struct LocallyReadBatches {
+pub struct LocallyReadBatches {
+    /// The offsets that were read, including those without a record.
     pub offsets: Range<Offset>,
+    /// The batches, as they are stored.
     pub bytes: Bytes,
 }
 
@@ -124,7 +128,8 @@ impl LocalRecordReader<'_> {
 
 /// A reader of a replica's local records that always uses the current cold files.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct LogAndColdFileReader<'l> {
+pub struct LogAndColdFileReader<'l> {
+    /// The replica's log.
     pub log: &'l LogView,
     /// The replica's cold files, or `None` until the log has been recovered for the first time.
     pub cold: &'l ArcSwapOption<ColdFileStore>,
@@ -132,7 +137,7 @@ pub(crate) struct LogAndColdFileReader<'l> {
 
 /// The reason why a [`LogAndColdFileReader`] returned no records.
 #[derive(Debug)]
-pub(crate) enum LogOrColdFileReadError {
+pub enum LogOrColdFileReadError {
     /// The log's start offset advanced past the requested offset during the read. The caller should retry, because the
     /// records may have moved, for example into a cold file.
     Moved,

@@ -11,14 +11,15 @@ use std::path::Path;
 
 const NAME: &str = "lossy";
 
-pub(crate) fn exists(disk: &dyn Disk, directory: &Path) -> Result<bool, LogError> {
+/// Returns whether a log's directory has the marker.
+pub fn exists(disk: &dyn Disk, directory: &Path) -> Result<bool, LogError> {
     let path = directory.join(NAME);
     disk.exists(&path).map_err(|source| write_failed("look-up", &path, source))
 }
 
 /// Creates the marker durably. It is skipped if the disk has no room even for an empty file, because a log has to open
 /// before it can free space.
-pub(crate) fn create(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
+pub fn create(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
     let path = directory.join(NAME);
     if !exists(disk, directory)? {
         match disk.create_new(&path) {
@@ -32,6 +33,6 @@ pub(crate) fn create(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> 
 }
 
 /// Removes the marker. If that fails, or a power cut undoes it, the removal is repeated after the next restart.
-pub(crate) fn remove(disk: &dyn Disk, directory: &Path) {
+pub fn remove(disk: &dyn Disk, directory: &Path) {
     let _ = disk.remove(&directory.join(NAME));
 }

@@ -35,6 +35,8 @@
 //! view.size_bytes() -> u64   view.segments() -> usize
 //! ```
 
+#![warn(missing_docs)]
+
 pub mod cold;
 pub mod compact;
 pub mod disk;
@@ -52,7 +54,8 @@ mod checkpoint;
 mod chunk;
 mod commit_log;
 mod consistency;
-pub(crate) mod control;
+#[doc(hidden)]
+pub mod control;
 mod drop_behind;
 mod early_roll;
 mod entries;
@@ -63,7 +66,7 @@ mod health;
 mod idle;
 mod index;
 mod local;
-pub(crate) mod loss_marker;
+pub mod loss_marker;
 mod options;
 mod reconfigure;
 mod recovery;
@@ -77,33 +80,30 @@ mod space;
 mod spare;
 mod time_index;
 mod to_object;
-pub(crate) mod token_file;
+pub mod token_file;
 mod trim;
 mod view;
 mod zeros;
 
-pub(crate) use background::{SegmentSync, SyncedPosition};
-pub(crate) use cancellable_write::CancellableWrite;
+pub use background::{SegmentSync, SyncedPosition};
+pub use cancellable_write::CancellableWrite;
 pub use commit_log::Log;
 pub use duramen_model::batch;
-pub(crate) use early_roll::{
-    FILES_PER_RETENTION, is_surplus, is_surplus_segment, segment_bytes_for,
-};
+pub use early_roll::{FILES_PER_RETENTION, is_surplus, is_surplus_segment, segment_bytes_for};
 pub use entry::{
     Appended, Chunk, Entry, EntryPayload, Placed, ReadMode, ReadOutcome, Recovered, Removed,
     ResetTo, StoredEntry, Synced, Written,
 };
 pub use error::LogError;
-pub(crate) use error::is_full;
+pub use error::is_full;
 pub use local::Local;
-pub(crate) use local::{
-    LocalRecordReader, LocallyReadBatches, LogAndColdFileReader, LogOrColdFileReadError,
-};
+pub(crate) use local::LocalRecordReader;
+pub use local::{LocallyReadBatches, LogAndColdFileReader, LogOrColdFileReadError};
 pub use options::LogOptions;
-pub(crate) use space::FreeSpaceWaiter;
-pub(crate) use space::RESUME_BYTES;
+pub use space::FreeSpaceWaiter;
+pub use space::RESUME_BYTES;
 pub use space::{Priority, SpaceAccount, SpaceClaim};
-pub(crate) use trim::RetentionInputs;
+pub use trim::RetentionInputs;
 pub use view::LogView;
 
 #[cfg(test)]

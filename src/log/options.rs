@@ -60,10 +60,10 @@ impl Default for LogOptions {
 
 impl LogOptions {
     /// The highest allowed value of `frame_bytes_max`.
-    pub(crate) const FRAME_BYTES_MAX: u64 = 1 << 30;
+    pub const FRAME_BYTES_MAX: u64 = 1 << 30;
 
     /// Returns options that open a log whatever settings it was written with.
-    pub(crate) fn for_stored_log() -> Self {
+    pub fn for_stored_log() -> Self {
         Self {
             segment_bytes_max: Self::FRAME_BYTES_MAX,
             frame_bytes_max: Self::FRAME_BYTES_MAX,
@@ -73,7 +73,7 @@ impl LogOptions {
     }
 
     /// The age at which a segment that holds records is closed.
-    pub(crate) fn closing_age(&self) -> Option<Duration> {
+    pub fn closing_age(&self) -> Option<Duration> {
         self.segment_age_max.or(self.retention_age_max.map(|age| age / 2))
     }
 

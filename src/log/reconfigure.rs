@@ -10,7 +10,7 @@ impl Log {
     ///
     /// Unlike [`Log::open`], this accepts a frame limit above the size of a segment: such a frame gets a segment of its
     /// own. `early_roll_bytes` is the size at which new segments are closed for the sake of retention, if any.
-    pub(crate) fn reconfigure(
+    pub fn reconfigure(
         &mut self,
         options: &LogOptions,
         early_roll_bytes: Option<u64>,

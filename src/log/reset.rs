@@ -17,7 +17,7 @@ use super::error::LogError;
 use super::producers;
 use super::roll::{self, NewSegmentMetadata};
 use super::segment::{Segment, SegmentFileKind};
-use duramen_metadata::coverage_point;
+use duramen_hooks::coverage_point;
 use std::sync::Arc;
 
 impl Log {

@@ -15,7 +15,7 @@ use super::segment::{
 use super::spare::SpareSegmentFile;
 use super::stable;
 use super::time_index::TimeIndex;
-use duramen_metadata::coverage_point;
+use duramen_hooks::coverage_point;
 use duramen_model::{Offset, RaftIndex, Timestamp};
 use std::io;
 use std::path::Path;

@@ -69,7 +69,7 @@ impl LogView {
     /// Finds the first segment that ends after `from` and has a record newer than `at`, and returns its offset range
     /// and newest timestamp. Segments whose time index is not in memory are skipped. A segment that holds up retention
     /// is still found, because retention has loaded its time index.
-    pub(crate) fn first_segment_after(
+    pub fn first_segment_after(
         &self,
         at: Timestamp,
         from: Offset,

@@ -11,7 +11,7 @@ use super::frame::{FrameHeader, HEADER_BYTES};
 use super::frame_part::ReadPositionCache;
 use super::index::SegmentIndex;
 use super::time_index::TimeIndex;
-use duramen_metadata::coverage_point;
+use duramen_hooks::coverage_point;
 use duramen_model::{Offset, RaftIndex};
 use std::io;
 use std::path::{Path, PathBuf};

@@ -6,7 +6,7 @@
 
 use super::disk::Disk;
 use super::error::{LogError, is_full};
-use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -115,7 +115,7 @@ pub fn write(
 
 /// Reads a stable file that need not exist, and decodes its content. If decoding fails, the file is reported as
 /// damaged. Blocks.
-pub(crate) fn read_optional<T>(
+pub fn read_optional<T>(
     disk: &dyn Disk,
     path: &Path,
     magic: [u8; 4],

@@ -7,7 +7,7 @@
 //! Readers and the single writer share the index without a lock. The writer publishes a slot by incrementing `count`.
 
 use super::index::partition_point;
-use duramen_metadata::knob;
+use duramen_hooks::knob;
 use duramen_model::Timestamp;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, AtomicUsize, Ordering};

@@ -1,8 +1,8 @@
 //! Builds objects for tiered storage from the records in a replica's cold files and closed segments.
 
-use crate::log::cold::{ColdFile, ColdFileEncoder};
-use crate::log::producers::Aborted;
-use crate::log::{Local, LogError};
+use crate::cold::{ColdFile, ColdFileEncoder};
+use crate::producers::Aborted;
+use crate::{Local, LogError};
 use duramen_model::{Offset, Timestamp};
 use std::ops::Range;
 

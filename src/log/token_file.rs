@@ -2,7 +2,7 @@
 
 use super::disk::Disk;
 use super::{LogError, stable};
-use duramen_metadata::cluster::DirectoryToken;
+use duramen_model::DirectoryToken;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -11,8 +11,10 @@ const VERSION: u32 = 1;
 
 /// All methods block.
 #[derive(Debug, Clone)]
-pub(crate) struct TokenFile {
+pub struct TokenFile {
+    /// The disk of the data directory.
     pub disk: Arc<dyn Disk>,
+    /// The path of the file.
     pub path: PathBuf,
 }
 

@@ -18,7 +18,7 @@ use super::seek::{legacy_newest_timestamp, times_of};
 use super::segment::{Segment, SegmentEndPosition, SegmentFileKind};
 use super::space::Priority;
 use super::time_index::TimeIndex;
-use duramen_metadata::{coverage_point, knob};
+use duramen_hooks::{coverage_point, knob};
 use duramen_model::{Offset, RaftIndex, Timestamp};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -28,7 +28,7 @@ const REMOVED_AT_ONCE_MAX: usize = 16;
 
 /// What one run of retention goes by, besides the log's limits.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct RetentionInputs {
+pub struct RetentionInputs {
     /// The time at which ages are measured. With `None`, nothing expires by its timestamp.
     pub now: Option<Timestamp>,
     /// The records below this offset have expired, whatever their timestamps say.
@@ -70,7 +70,7 @@ impl Log {
 
     /// Protects the entries after `index` from retention and other removals of old segments. The limit is a Raft index
     /// rather than an offset, because Raft's internal entries have no offsets.
-    pub(crate) fn keep_after(&mut self, index: RaftIndex) {
+    pub fn keep_after(&mut self, index: RaftIndex) {
         self.removable_index = index;
     }
 
@@ -117,7 +117,7 @@ impl Log {
     }
 
     /// Like [`Log::retain`], for a log in a cluster.
-    pub(crate) fn retain_by(
+    pub fn retain_by(
         &mut self,
         inputs: RetentionInputs,
         committed: Offset,
@@ -134,7 +134,7 @@ impl Log {
 
     /// Returns the offset at which the log would start after [`Log::retain_by`], and the number of segments that would
     /// stay because they cannot be read. Blocks on disk I/O.
-    pub(crate) fn expired_end(&self, inputs: RetentionInputs, committed: Offset) -> (Offset, u32) {
+    pub fn expired_end(&self, inputs: RetentionInputs, committed: Offset) -> (Offset, u32) {
         let (count, unjudged) = self.count_to_drop(inputs, committed);
         (self.view.segments.load()[count].base, unjudged)
     }
@@ -166,12 +166,12 @@ impl Log {
     }
 
     /// Closes the active segment if it holds records and the disk has room. Blocks on disk I/O.
-    pub(crate) fn roll_if_space_allows(&mut self) -> Result<(), LogError> {
+    pub fn roll_if_space_allows(&mut self) -> Result<(), LogError> {
         self.try_roll(false)
     }
 
     /// Returns whether the oldest segment has exceeded the retention time. Blocks on disk I/O.
-    pub(crate) fn has_expired_records(&self) -> bool {
+    pub fn has_expired_records(&self) -> bool {
         match &self.view.segments.load()[..] {
             [oldest, _, ..] => self.is_expired(oldest, self.clock.wall()) == Some(true),
             _ => self.is_active_expired(),
@@ -329,12 +329,12 @@ impl Log {
     }
 
     /// From now on, a removal of many segments leaves most of their files to [`Log::take_deferred_removal`].
-    pub(crate) fn defer_removals(&mut self) {
+    pub fn defer_removals(&mut self) {
         self.deferred_removals.get_or_insert_default();
     }
 
     /// Ends [`Log::defer_removals`], and returns the work that is left.
-    pub(crate) fn take_deferred_removal(&mut self) -> Option<SegmentRemoval> {
+    pub fn take_deferred_removal(&mut self) -> Option<SegmentRemoval> {
         let segments = self.deferred_removals.take().filter(|segments| !segments.is_empty())?;
         Some(self.removal_of(segments))
     }

@@ -74,7 +74,7 @@ impl LogView {
     }
 
     /// Returns the sink to which readers of this view report damage.
-    pub(crate) fn damage(&self) -> &DamagedFileReporter {
+    pub fn damage(&self) -> &DamagedFileReporter {
         &self.damage
     }
 

@@ -1,7 +1,7 @@
 //! Cluster-wide metrics as this node sees them: which members are reachable, and which partitions are leaderless or
 //! under-replicated. Every node reports them, so they remain available while a failed node is down.
 
-use duramen_frontends::cluster::ClusterView;
+use duramen_cluster::view::ClusterView;
 use duramen_metadata::cluster::view::ClusterSnapshot;
 use duramen_metadata::cluster::{Catalogue, NodeState};
 use duramen_observe::metrics::Snapshot;

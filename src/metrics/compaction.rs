@@ -1,9 +1,9 @@
 //! The metrics of compaction. Partitions that are not compacted have no such series.
 
-use crate::replicas::LocalReplica;
 use duramen_api::compaction::CompactionStatus;
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;
+use duramen_runtime::replicas::LocalReplica;
 use std::sync::Arc;
 
 /// Adds the compaction metrics, summed over the given replicas, to a snapshot.

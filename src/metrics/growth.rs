@@ -1,7 +1,7 @@
 //! Estimates whether retention will stop the replicas' growth before the disk is full. The trend of the free space
 //! alone cannot tell, because a new topic grows steadily until it reaches its limit.
 
-use crate::log::LogOptions;
+use duramen_log::LogOptions;
 use duramen_model::GroupId;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

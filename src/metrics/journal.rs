@@ -1,6 +1,6 @@
 //! The metrics of the journal, of the threads that write it, and of slow flushes.
 
-use crate::actors::log::IoPool;
+use duramen_actors::log::IoPool;
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;
 

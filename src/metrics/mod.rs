@@ -15,30 +15,30 @@ pub(crate) mod throughput;
 mod tiering;
 mod transactions;
 
-use crate::actors::log::IoPool;
-use crate::actors::plugins::Plugins;
-use crate::actors::replicator::Peers;
-use crate::hosting::groups::metrics::GroupMetrics;
-use crate::hosting::queues::metrics::QueueMetrics;
-use crate::mirror::MirrorProgressTracker;
 use crate::ports::limits::NodeWideRequestLimits;
 use crate::ports::{RunningFrontendPort, RunningFrontendPorts};
-use crate::replicas::shards::ShardThreadsView;
-use crate::replicas::topics::status_of;
-use crate::replicas::{LocalReplica, LocalReplicaRegistry};
-use crate::security::certificates::NodeCertificates;
-use crate::transactions::metrics::TransactionMetrics;
 use arc_swap::ArcSwap;
+use duramen_actors::log::IoPool;
+use duramen_actors::plugins::Plugins;
+use duramen_actors::replicator::Peers;
 use duramen_api::partition::{PartitionState, PartitionStatus};
-use duramen_frontends::net::authenticator::Authenticator;
 use duramen_model::memory::MemoryBudget;
 use duramen_model::{Timestamp, TopicName};
+use duramen_net::authenticator::Authenticator;
 use duramen_observe::alerts::Alerts;
 use duramen_observe::metrics::{LogMetrics, MetricsSource, Snapshot, catalogue as of};
 use duramen_observe::{Hub, Instruments};
 use duramen_ops::crash::{CrashCounts, CrashStore};
 use duramen_ops::logger::LogControl;
 use duramen_ops::telemetry::process;
+use duramen_runtime::hosting::groups::metrics::GroupMetrics;
+use duramen_runtime::hosting::queues::metrics::QueueMetrics;
+use duramen_runtime::mirror::MirrorProgressTracker;
+use duramen_runtime::replicas::shards::ShardThreadsView;
+use duramen_runtime::replicas::topics::status_of;
+use duramen_runtime::replicas::{LocalReplica, LocalReplicaRegistry};
+use duramen_runtime::security::certificates::NodeCertificates;
+use duramen_runtime::transactions::metrics::TransactionMetrics;
 use duramen_supervision::{ExitReason, Kind, State, TreeHandle, TreeStatus};
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -61,7 +61,7 @@ const EMPTY_HISTOGRAM_PARTITIONS_MAX: usize = 20;
 
 pub(crate) struct NodeMetrics {
     pub partitions: LocalReplicaRegistry,
-    pub checker: Arc<crate::integrity::IntegrityChecker>,
+    pub checker: Arc<duramen_runtime::integrity::IntegrityChecker>,
     pub instruments: Instruments,
     pub hub: Arc<Hub>,
     pub log_control: Option<LogControl>,
@@ -73,7 +73,7 @@ pub(crate) struct NodeMetrics {
     pub io_pool: Arc<IoPool>,
     pub crashes: Arc<CrashStore>,
     pub peers: Arc<Peers>,
-    pub cluster: duramen_frontends::cluster::ClusterView,
+    pub cluster: duramen_cluster::view::ClusterView,
     pub mirror_progress: Option<Arc<MirrorProgressTracker>>,
     /// The node's supervision tree. It is set once the tree has started.
     pub tree: OnceLock<TreeHandle>,
@@ -87,7 +87,7 @@ pub(crate) struct NodeMetrics {
     pub queue: Arc<QueueMetrics>,
     /// The metrics of the transactions that this node coordinates.
     pub transactions: Arc<TransactionMetrics>,
-    pub backup: Arc<crate::backup::node::LastBackupTimeFile>,
+    pub backup: Arc<duramen_backup::node::LastBackupTimeFile>,
     pub space: Arc<space::DiskSpaceMonitor>,
     /// The alerts as of their latest evaluation.
     pub alerts: Arc<ArcSwap<Alerts>>,
@@ -325,11 +325,11 @@ fn last_path_segment(path: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replicas::RunningOrAbsentReplica;
-    use crate::replicas::partition::ReplicaStartSpec;
     use duramen_metadata::cluster::TopicSettings;
     use duramen_model::{GroupId, NodeId, ReplicaId, TopicId};
     use duramen_observe::metrics::Value;
+    use duramen_runtime::replicas::RunningOrAbsentReplica;
+    use duramen_runtime::replicas::partition::ReplicaStartSpec;
 
     fn absent(partition: u32) -> (TopicName, u32, Arc<LocalReplica>) {
         let topic = TopicName::new("orders").unwrap();

@@ -1,8 +1,8 @@
 //! The process's open files: the count, the limit, the file cache's share, and whether the settings fit the limit.
 
-use crate::log::disk::{Disk, FileCachingDisk};
 use crate::ports::RunningFrontendPorts;
 use duramen_guards::{FileClaim, OpenFiles, Usage};
+use duramen_log::disk::{Disk, FileCachingDisk};
 use duramen_model::Clock;
 use duramen_ops::settings::Settings;
 use rustix::process::{Resource, getrlimit};

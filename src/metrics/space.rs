@@ -1,13 +1,13 @@
 //! Measures the free space on the node's disk, even while no records are being appended.
 
 use super::growth::{ReplicaBytes, ReplicaGrowthHistory, ReplicaMeasurement};
-use crate::log::disk::{Disk, is_out_of_inodes};
-use crate::replicas::LocalReplicaRegistry;
-use crate::replicas::partition::SharedReplicaDeps;
-use crate::tree::task;
 use duramen_api::observe::DiskUsage;
+use duramen_log::disk::{Disk, is_out_of_inodes};
 use duramen_observe::alerts::FreeDiskSpaceHistory;
 use duramen_observe::metrics::{Snapshot, catalogue};
+use duramen_runtime::replicas::LocalReplicaRegistry;
+use duramen_runtime::replicas::partition::SharedReplicaDeps;
+use duramen_runtime::tree::task;
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

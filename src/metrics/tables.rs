@@ -1,9 +1,9 @@
 //! The metrics of table topics, whose keys are indexed. Partitions of other topics have no such series.
 
-use crate::partition::table::IndexStatus;
-use crate::replicas::LocalReplica;
+use duramen_actors::partition::table::IndexStatus;
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as of;
+use duramen_runtime::replicas::LocalReplica;
 use std::sync::Arc;
 
 /// Adds the metrics of tables (topics indexed by key) to `snapshot`, summed over the replicas in `group`.

@@ -4,9 +4,9 @@
 //! The count is updated when it is read, which keeps it off the append path. Records that were appended between two
 //! readings are attributed according to the replica's role at the second reading.
 
-use crate::replicas::LocalReplicaRegistry;
 use duramen_metadata::cluster::INTERNAL;
 use duramen_model::ReplicaId;
+use duramen_runtime::replicas::LocalReplicaRegistry;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 

@@ -1,6 +1,6 @@
 //! The metrics of tiered storage. They are reported only for tiered partitions.
 
-use crate::actors::handle::PartitionHandle;
+use duramen_actors::handle::PartitionHandle;
 use duramen_api::partition::PartitionApi;
 use duramen_api::tiering::TieringStatus;
 use duramen_observe::metrics::{Snapshot, catalogue as of};

@@ -1,6 +1,6 @@
 //! Metrics of the transactions in partitions.
 
-use crate::actors::handle::PartitionHandle;
+use duramen_actors::handle::PartitionHandle;
 use duramen_api::partition::PartitionApi;
 use duramen_observe::metrics::{Snapshot, catalogue as of};
 

@@ -1,10 +1,10 @@
 //! Starts the housekeeping actor, and provides it with the list of logs to maintain.
 
-use crate::actors::housekeeping::{self, HousekeepingActor, HousekeepingTarget};
-use crate::clustering::ClusterComponentStarter;
-use crate::log::SpaceAccount;
-use crate::replicas::LocalReplicaRegistry;
-use duramen_metadata::knob;
+use duramen_actors::housekeeping::{self, HousekeepingActor, HousekeepingTarget};
+use duramen_hooks::knob;
+use duramen_log::SpaceAccount;
+use duramen_runtime::clustering::ClusterComponentStarter;
+use duramen_runtime::replicas::LocalReplicaRegistry;
 use duramen_supervision::{ActorThread, Supervisor};
 use std::sync::Arc;
 use std::time::Duration;

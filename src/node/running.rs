@@ -1,12 +1,9 @@
 //! The API of a running node: its components, its state, and its shutdown.
 
 use super::{ClusterView, Node};
-use crate::actors::handle::PartitionHandle;
-use crate::actors::replicator::Peers;
 use crate::ports::readiness::CATALOGUE_TIMEOUT;
-use crate::replicas::partition::RunningReplica;
-use crate::replicas::{Partitions, journal};
-use crate::tree::CLOSE_GRACE;
+use duramen_actors::handle::PartitionHandle;
+use duramen_actors::replicator::Peers;
 use duramen_api::control::{until_catalogue, until_complete};
 use duramen_api::observe::ObserveApi;
 use duramen_api::partition::PartitionState;
@@ -16,6 +13,9 @@ use duramen_observe::Hub;
 use duramen_ops::crash::CrashStore;
 use duramen_ops::data_dir::DataDir;
 use duramen_ops::settings::{HostPort, Loaded};
+use duramen_runtime::replicas::partition::RunningReplica;
+use duramen_runtime::replicas::{Partitions, journal};
+use duramen_runtime::tree::CLOSE_GRACE;
 use duramen_supervision::{ShardThreads, TreeHandle};
 use slog::warn;
 use std::any::Any;

@@ -1,12 +1,12 @@
 //! The DNS port and its file of DNS records. The file is read at startup, and again whenever it changes.
 
 use super::{BoundFrontendPort, FrontendDeps, FrontendPortDefinition, NodeBackend, NodeError};
-use crate::tree::task;
 use arc_swap::ArcSwap;
 use duramen_frontends::dns::{DnsFrontend, DnsLimits, DnsRecordFile, PROTOCOL};
-use duramen_frontends::net::listener;
 use duramen_guards::tls::FileStamp;
+use duramen_net::listener;
 use duramen_ops::settings::{DnsSettings, Settings};
+use duramen_runtime::tree::task;
 use slog::{Logger, error, info, o, warn};
 use std::fs;
 use std::io;

@@ -27,7 +27,7 @@ pub(super) fn frontend(context: &FrontendDeps, backend: NodeBackend) -> GrpcFron
         calls: context.limits.calls.clone(),
         request_budget: context.limits.request_budget.clone(),
         responses: context.limits.responses.clone(),
-        peer_window_bytes: crate::memory::peer_window_bytes(&context.limits.memory),
+        peer_window_bytes: duramen_runtime::memory::peer_window_bytes(&context.limits.memory),
         ..port_limits::rpc(&context.settings)
     };
     let cluster = GrpcClusterDeps {

@@ -2,7 +2,7 @@
 //! waiting. The socket stays bound, because another program could otherwise take the port before the release.
 
 use super::RunningFrontendPorts;
-use crate::tree::task;
+use duramen_runtime::tree::task;
 use duramen_supervision::{ActorPath, State, Supervisor, TreeHandle};
 use std::sync::Weak;
 use std::time::Duration;

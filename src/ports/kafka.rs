@@ -3,10 +3,9 @@
 use super::{
     BoundFrontendPort, FrontendDeps, FrontendPortDefinition, NodeBackend, NodeError, port_limits,
 };
-use duramen_frontends::kafka::{
-    KafkaFrontend, KafkaLimits, NamedListener, PROTOCOL, listener_label,
-};
-use duramen_frontends::net::bound_socket::BoundSocket;
+use duramen_cluster::kafka_labels::listener_label;
+use duramen_frontends::kafka::{KafkaFrontend, KafkaLimits, NamedListener, PROTOCOL};
+use duramen_net::bound_socket::BoundSocket;
 use duramen_ops::settings::{KafkaAddr, KafkaListener, Settings};
 use std::net::Ipv4Addr;
 use std::sync::Arc;

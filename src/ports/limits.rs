@@ -1,11 +1,11 @@
 //! The limits that all ports of a node share. Front ends enforce them, and metrics and alerts read them.
 
-use duramen_frontends::net::call_limit::ConcurrentCallLimiter;
-use duramen_frontends::net::quota::{ClientQuotaEnforcer, QuotaLimits};
-use duramen_frontends::net::request_body::BodyMemoryBudget;
-use duramen_frontends::net::response_memory::ResponseMemory;
 use duramen_model::Clock;
 use duramen_model::memory::MemoryBudget;
+use duramen_net::call_limit::ConcurrentCallLimiter;
+use duramen_net::quota::{ClientQuotaEnforcer, QuotaLimits};
+use duramen_net::request_body::BodyMemoryBudget;
+use duramen_net::response_memory::ResponseMemory;
 use duramen_ops::settings::Settings;
 use std::sync::Arc;
 

@@ -4,11 +4,11 @@
 use duramen_frontends::grpc::RpcLimits;
 use duramen_frontends::http::{AllowedHostNames, HEADER_READ_MAX, HttpLimits};
 use duramen_frontends::kafka::{KafkaLimits, TopicDefaults};
-use duramen_frontends::net::call_limit::ConcurrentCallLimiter;
-use duramen_frontends::net::handshake::HANDSHAKE_MAX;
-use duramen_frontends::net::request_body::BodyMemoryBudget;
-use duramen_frontends::net::response_memory::ResponseMemory;
 use duramen_model::memory::MemoryBudget;
+use duramen_net::call_limit::ConcurrentCallLimiter;
+use duramen_net::handshake::HANDSHAKE_MAX;
+use duramen_net::request_body::BodyMemoryBudget;
+use duramen_net::response_memory::ResponseMemory;
 use duramen_ops::settings::{ByteSize, Settings};
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub fn rpc(settings: &Settings) -> RpcLimits {
         workers_max: admission.workers_max as usize,
         request_budget: BodyMemoryBudget::new(admission.incoming_bytes_max.len()),
         responses: ResponseMemory::default(),
-        peer_window_bytes: crate::memory::PEER_WINDOW_BYTES_MIN as u32,
+        peer_window_bytes: duramen_runtime::memory::PEER_WINDOW_BYTES_MIN as u32,
         message_bytes_max: rpc.message_bytes_max.len(),
         outstanding_batches_max: rpc.outstanding_batches_max as usize,
         request_deadline: rpc.request_deadline,
@@ -62,7 +62,7 @@ pub fn kafka(settings: &Settings) -> KafkaLimits {
     KafkaLimits {
         connections_max: match kafka.connections_max {
             // A node has chosen its limit at startup, so only a lone front end sees 0.
-            0 => crate::memory::KAFKA_CONNECTIONS_MIN,
+            0 => duramen_runtime::memory::KAFKA_CONNECTIONS_MIN,
             limit => limit as usize,
         },
         request_budget: BodyMemoryBudget::new(admission.incoming_bytes_max.len()),

@@ -1,11 +1,11 @@
 //! Computes the node's readiness for health probes. It works even while a shard thread hangs.
 
-use crate::replicas::group_health::RaftGroupHealth;
-use crate::replicas::{LocalReplica, LocalReplicaRegistry, problems};
 use duramen_api::readiness::{ReadinessReporter, SubsystemReadiness, SubsystemStatus};
 use duramen_metadata::cluster::NodeState;
 use duramen_model::GroupId;
 use duramen_observe::problem::{Problem, ProblemSubject, Reason};
+use duramen_runtime::replicas::group_health::RaftGroupHealth;
+use duramen_runtime::replicas::{LocalReplica, LocalReplicaRegistry, problems};
 use duramen_supervision::TreeHandle;
 use futures_util::future::BoxFuture;
 use std::time::Duration;

@@ -1,20 +1,20 @@
 //! Tests what a running node does while a checkpoint waits for the disk.
 
 use super::{Cluster, TestNode, What, block_on, eventually};
-use crate::actors::log::{Append, LogPlan, RunRetention, SnapshotToInstall};
-use crate::log::batch::BatchBuilder;
-use crate::log::cold::ColdList;
-use crate::log::disk::SimDisk;
-use crate::log::disk::sim::{DiskCall, Errno, Fault};
-use crate::log::producers::ProducerTable;
-use crate::log::{ResetTo, stable};
-use crate::raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState};
-use crate::replicas::partition::RunningReplica;
+use duramen_actors::log::{Append, LogPlan, RunRetention, SnapshotToInstall};
 use duramen_api::partition::{PartitionApi, PendingAck};
 use duramen_api::producers::Marker;
+use duramen_log::batch::BatchBuilder;
+use duramen_log::cold::ColdList;
+use duramen_log::disk::SimDisk;
+use duramen_log::disk::sim::{DiskCall, Errno, Fault};
+use duramen_log::producers::ProducerTable;
+use duramen_log::{ResetTo, stable};
 use duramen_metadata::cluster::{Command, TopicSettings};
 use duramen_model::{Durability, GroupId, Offset, RaftIndex, Record, Term, Timestamp, TopicName};
 use duramen_observe::{MessageFault, Outcome, Wait};
+use duramen_raft::{HARD_STATE_FILE, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState};
+use duramen_runtime::replicas::partition::RunningReplica;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};

@@ -2,9 +2,9 @@
 
 use super::history::SupervisionEventHistory;
 use super::wait::eventually;
-use crate::actors::handle::PartitionHandle;
-use crate::actors::replicator::Peers;
 use crate::node::{ClusterView, Node, NodeError, Partitions, Surroundings};
+use duramen_actors::handle::PartitionHandle;
+use duramen_actors::replicator::Peers;
 use duramen_model::FIRST_TOPIC;
 use duramen_observe::Hub;
 use duramen_ops::settings::Settings;

@@ -1,13 +1,13 @@
 //! Tests a joining node's request against a running node. `clustering` itself must not use [`TestNode`].
 
 use super::{TestNode, block_on};
-use crate::actors::controller::PeerCalls;
-use crate::clustering::calls::ControllerPeerClient;
+use duramen_actors::controller::PeerCalls;
 use duramen_api::control::{Answered, NodeJoinRequest};
 use duramen_client::wire::dial::FallbackAddresses;
 use duramen_client::wire::peer::PeerProof;
 use duramen_metadata::cluster::NodeReport;
 use duramen_model::NodeId;
+use duramen_runtime::clustering::calls::ControllerPeerClient;
 use std::collections::BTreeMap;
 
 #[test]

@@ -2,7 +2,7 @@
 //! references, so tests can run concurrently in one process.
 
 use super::control::TestNodeHandles;
-use crate::log::disk::SimDisk;
+use duramen_log::disk::SimDisk;
 use duramen_observe::Hub;
 use duramen_supervision::ShardThreads;
 use std::any::Any;

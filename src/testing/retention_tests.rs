@@ -1,9 +1,9 @@
 //! Tests retention in a running cluster, with access to the replicas' internals.
 
 use super::{Cluster, TestNode, block_on};
-use crate::actors::log::RunRetention;
-use crate::history::ClosingTimes;
+use duramen_actors::log::RunRetention;
 use duramen_api::partition::PartitionApi;
+use duramen_history::ClosingTimes;
 use duramen_metadata::cluster::{Command, TopicSettings};
 use duramen_model::{GroupId, Record, Timestamp, TopicName};
 use duramen_observe::Outcome;

@@ -4,8 +4,8 @@
 use super::node::{TestNode, flatten_tree};
 use super::wait::eventually;
 use duramen_api::partition::{PartitionApi, PartitionState};
+use duramen_hooks::injected::IS_OWN_TEST_BUILD;
 use duramen_metadata::cluster::{Catalogue, NodeState, PROTOCOL, Placement, Topic};
-use duramen_metadata::injected::IS_OWN_TEST_BUILD;
 use duramen_model::{FIRST_TOPIC, GroupId, NodeId, TopicName};
 use duramen_supervision::State;
 use std::collections::BTreeSet;

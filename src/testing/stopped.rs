@@ -5,8 +5,8 @@ use super::failure_output;
 use super::leaks::{Leak, ResourceLeakChecker};
 use super::node::TestNode;
 use super::wait::{eventually, until_or};
-use crate::log::disk::SimDisk;
 use crate::node::NodeError;
+use duramen_log::disk::SimDisk;
 use duramen_ops::settings::Settings;
 use std::path::Path;
 

@@ -1,7 +1,7 @@
 //! A disk that can be switched off for one node, so that no later write of the node reaches a file. Earlier writes are
 //! kept, as when a process is killed.
 
-use crate::log::disk::{Disk, DiskFile, Map};
+use duramen_log::disk::{Disk, DiskFile, Map};
 use std::fmt;
 use std::io;
 use std::path::Path;

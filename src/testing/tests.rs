@@ -1,8 +1,8 @@
 #![allow(clippy::disallowed_methods, reason = "tests look at real files")]
 
 use super::*;
-use crate::log::disk::sim::{CrashMode, DiskCall, Errno, Fault as DiskFault, SimDisk};
 use duramen_api::partition::{PartitionApi, ProduceError};
+use duramen_log::disk::sim::{CrashMode, DiskCall, Errno, Fault as DiskFault, SimDisk};
 use duramen_model::{Record, Timestamp};
 use duramen_observe::{MessageFault, Outcome};
 use duramen_supervision::{Fault, Load as Bound, State};
@@ -89,8 +89,8 @@ fn a_crash_loses_nothing_acknowledged_and_closes_nothing_in_order() {
 
 /// Returns whether the log was closed cleanly, by running recovery on a copy of its files.
 fn was_closed(stopped: &Stopped) -> bool {
-    use crate::log::disk::RealDisk;
-    use crate::log::{Log, LogOptions};
+    use duramen_log::disk::RealDisk;
+    use duramen_log::{Log, LogOptions};
     use duramen_model::SystemClock;
     use std::sync::Arc;
     let copy = tempfile::tempdir().unwrap();

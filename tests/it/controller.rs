@@ -1,14 +1,13 @@
 //! The controller over a real log: changes reach the catalogue and survive a restart, and nodes found and
 //! join clusters. Two nodes read one log, as if it were replicated, and call each other within the process.
 
-use duramen::actors::controller::{
+use duramen::node::controller::spawn_controller;
+use duramen::testing::{PATIENCE, TestNode, until_async, until_ok_async};
+use duramen_actors::controller::{
     Control, ControlParts, Formation, FormationHost, FormationOptions, MaintenanceOptions,
     PeerCalls, ReplicaControl,
 };
-use duramen::actors::handle::PartitionHandle;
-use duramen::node::controller::spawn_controller;
-use duramen::raft::Membership;
-use duramen::testing::{PATIENCE, TestNode, until_async, until_ok_async};
+use duramen_actors::handle::PartitionHandle;
 use duramen_api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, KnownMember, NodeJoinRequest,
 };
@@ -20,6 +19,7 @@ use duramen_metadata::cluster::{
 };
 use duramen_model::{GroupId, NodeId, Record, ReplicaId, SystemClock, Term, Timestamp, TopicName};
 use duramen_observe::{Hub, HubLimits};
+use duramen_raft::Membership;
 use duramen_supervision::{
     Environment, Exhausted, Strategy, Supervisor, SupervisorSpec, TreeHandle,
 };

@@ -1,8 +1,8 @@
 //! Every kind of actor is crashed under load: twice in `cargo test`, and again and again in `.ci/nightly`.
 //! `DURAMEN_STORM=200` sets how often; with `--nocapture` the figures are printed.
 
-use duramen::actors::handle::PartitionHandle;
 use duramen::testing::{LoadPlan, PATIENCE, TestNode, What, block_on, until};
+use duramen_actors::handle::PartitionHandle;
 use duramen_api::partition::PartitionApi;
 use duramen_client::{Client, ClientOptions};
 use duramen_model::{Record, Timestamp};

@@ -4,32 +4,27 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// All folders of `src/`. A folder may import only those before it.
-const FOLDERS: &[&str] = &[
-    "log",
-    "tiering",
-    "history",
-    "raft",
-    "partition",
-    "actors",
-    "tree",
-    "memory",
-    "replicas",
-    "security",
-    "clustering",
-    "hosting",
-    "transactions",
-    "integrity",
-    "backup",
-    "recovery",
-    "mirror",
-    "ports",
-    "metrics",
-    "diagnosis",
-    "node",
-    "cli",
-    "testing",
+/// The crates whose folders have an order, by their source folder. A folder may import only those before it.
+const LAYERS: &[(&str, &[&str])] = &[
+    (
+        "crates/runtime/src",
+        &[
+            "tree",
+            "memory",
+            "replicas",
+            "security",
+            "clustering",
+            "hosting",
+            "transactions",
+            "integrity",
+            "mirror",
+        ],
+    ),
+    ("src", &["ports", "metrics", "diagnosis", "node", "cli", "testing"]),
 ];
+
+/// The folders of `src/` that are crates of their own.
+const NESTED_CRATES: [&str; 2] = ["src/actors", "src/log"];
 
 /// Code that must not use certain modules or crates. `ARCHITECTURE.md` gives the reasons.
 struct Border {
@@ -44,30 +39,17 @@ struct Border {
 const BORDERS: &[Border] = &[
     // The log and the state machines are plain libraries, without actors or a runtime.
     Border {
-        places: &[
-            "src/log",
-            "src/raft",
-            "src/history",
-            "src/tiering/listing.rs",
-            "src/tiering/object.rs",
-        ],
+        places: &["src/log", "crates/raft", "crates/history"],
         exceptions: &[],
         forbidden: &["duramen_observe", "duramen_client", "actix", "tokio"],
     },
-    Border { places: &["src/log", "src/raft"], exceptions: &[], forbidden: &["duramen_api"] },
-    Border {
-        places: &["src/raft"],
-        exceptions: &[],
-        forbidden: &["crate::log", "crate::tiering", "crate::history"],
-    },
+    Border { places: &["src/log", "crates/raft"], exceptions: &[], forbidden: &["duramen_api"] },
     // The engine and the rules that explain it know nothing of clients' protocols, services or settings.
     Border {
         places: &[
             "src/log",
-            "src/tiering",
-            "src/history",
-            "src/raft",
-            "src/partition",
+            "crates/history",
+            "crates/raft",
             "src/actors",
             "src/diagnosis/explain",
             "src/diagnosis/observer",
@@ -75,43 +57,36 @@ const BORDERS: &[Border] = &[
         exceptions: &[],
         forbidden: &[
             "duramen_admin",
+            "duramen_cluster",
             "duramen_frontends",
+            "duramen_net",
             "duramen_services",
             "duramen_ops::settings",
             "duramen_metadata::access",
         ],
     },
+    // What a partition's actors publish knows no actor.
+    Border {
+        places: &["src/actors/partition"],
+        exceptions: &[],
+        forbidden: &["actix", "crate::handle", "crate::log", "crate::raft"],
+    },
     // Explanations are derived from a snapshot. `mod.rs` names the types in which components report.
     Border {
         places: &["src/diagnosis/explain", "src/diagnosis/observer"],
         exceptions: &["src/diagnosis/explain/mod.rs"],
-        forbidden: &[
-            "crate::backup",
-            "crate::clustering",
-            "crate::hosting",
-            "crate::integrity",
-            "crate::metrics",
-            "crate::mirror",
-            "crate::ports",
-            "crate::replicas",
-            "crate::security",
-        ],
+        forbidden: &["crate::metrics", "crate::ports", "duramen_backup", "duramen_runtime"],
     },
-    Border { places: &["src"], exceptions: &["src/log"], forbidden: &["memmap2"] },
     Border {
         places: &["src"],
         exceptions: &["src/cli", "src/testing", "src/lib.rs"],
         forbidden: &["duramen_edge"],
     },
-    Border {
-        places: &["src"],
-        exceptions: &["src/backup", "src/cli", "src/testing"],
-        forbidden: &["tonic"],
-    },
+    Border { places: &["src"], exceptions: &["src/cli", "src/testing"], forbidden: &["tonic"] },
     Border {
         places: &["src/cli"],
         exceptions: &[],
-        forbidden: &["crate::raft", "duramen_frontends::grpc", "duramen_frontends::kafka"],
+        forbidden: &["duramen_raft", "duramen_frontends::grpc", "duramen_frontends::kafka"],
     },
     Border {
         places: &["crates/metadata/src/access"],
@@ -119,11 +94,6 @@ const BORDERS: &[Border] = &[
         forbidden: &["crate::cluster"],
     },
     Border { places: &["crates/ops"], exceptions: &[], forbidden: &["duramen_metadata::cluster"] },
-    Border {
-        places: &["crates/frontends/src/net"],
-        exceptions: &[],
-        forbidden: &["duramen_api", "crate::grpc", "crate::kafka", "crate::dns"],
-    },
     Border {
         places: &["crates/edge"],
         exceptions: &[],
@@ -197,10 +167,10 @@ fn read_paths<'a>(code: &'a str, mut path: Vec<&'a str>, found: &mut Vec<Vec<&'a
     rest
 }
 
-/// Returns the paths into its own package that a file of `src/` names.
-fn local_paths(source: &Source) -> Vec<Vec<&str>> {
-    let file = source.path.to_str().unwrap().trim_end_matches(".rs").trim_end_matches("/mod");
-    let mut module: Vec<_> = file.split('/').skip(1).collect();
+/// Returns the paths into its own package that a file names. `file` is relative to the package's source folder.
+fn local_paths<'s>(source: &'s Source, file: &'s Path) -> Vec<Vec<&'s str>> {
+    let file = file.to_str().unwrap().trim_end_matches(".rs").trim_end_matches("/mod");
+    let mut module: Vec<_> = file.split('/').collect();
     // An inline module ends at the first closing brace that has its indentation.
     let mut module_indents = Vec::new();
     let mut remaining = source.text.as_str();
@@ -240,11 +210,13 @@ fn local_paths(source: &Source) -> Vec<Vec<&str>> {
 /// Returns the paths in a file that lead neither to its own folder nor to an earlier one. This includes the re-exports
 /// of `lib.rs`, which would make other crates look local.
 fn imports_out_of_order(source: &Source) -> Vec<String> {
-    let folder = source.path.iter().nth(1).unwrap().to_str().unwrap();
-    let position = FOLDERS.iter().position(|listed| *listed == folder);
-    let allowed = &FOLDERS[..=position.unwrap_or_else(|| panic!("add {folder} to FOLDERS"))];
+    let (base, folders) = LAYERS.iter().find(|(base, _)| source.path.starts_with(base)).unwrap();
+    let file = source.path.strip_prefix(base).unwrap();
+    let folder = file.iter().next().unwrap().to_str().unwrap();
+    let position = folders.iter().position(|listed| *listed == folder);
+    let allowed = &folders[..=position.unwrap_or_else(|| panic!("add {folder} to LAYERS"))];
     let mut wrong = Vec::new();
-    for path in local_paths(source) {
+    for path in local_paths(source, file) {
         let is_ordered = path.first().is_some_and(|first| allowed.contains(first));
         if !is_ordered {
             wrong.push(format!("{}: crate::{}", source.path.display(), path.join("::")));
@@ -255,12 +227,17 @@ fn imports_out_of_order(source: &Source) -> Vec<String> {
 
 #[test]
 fn no_folder_imports_a_later_one() {
-    for folder in FOLDERS {
-        assert!(root().join("src").join(folder).is_dir(), "{folder}");
-    }
     let mut sources = Vec::new();
-    collect(&root().join("src"), &mut sources);
-    sources.retain(|source| !matches!(source.path.to_str(), Some("src/lib.rs" | "src/main.rs")));
+    for (base, folders) in LAYERS {
+        for folder in *folders {
+            assert!(root().join(base).join(folder).is_dir(), "{folder}");
+        }
+        collect(&root().join(base), &mut sources);
+    }
+    sources.retain(|Source { path, .. }| {
+        let is_root = path.ends_with("src/lib.rs") || path.ends_with("src/main.rs");
+        !is_root && !NESTED_CRATES.iter().any(|nested| path.starts_with(nested))
+    });
     let wrong: Vec<_> = sources.iter().flat_map(imports_out_of_order).collect();
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
@@ -268,18 +245,18 @@ fn no_folder_imports_a_later_one() {
 #[test]
 fn an_import_of_a_later_folder_is_found_in_any_spelling() {
     for (file, code, count) in [
-        ("raft/a", "use crate::{\n    log::{self, A as B},\n    node::{C, d::*},\n};", 2),
-        ("raft/a", "f(\"http://a\", crate::node::g::<u8>());", 1),
-        ("raft/a", "use super::super::node;", 1),
-        ("raft/a", "use super::{super::node, node};", 1),
-        ("raft/mod", "mod tests {\n    use super::node;\n}\nuse super::node;", 1),
-        ("raft/mod", "use super::*;", 1),
-        ("raft/a", "use crate as root;", 1),
-        ("raft/a", "use crate::model::Offset;", 1),
-        ("raft/a", "/// See [`crate::node`].\npub(crate) use crate::log::Log;", 0),
+        ("metrics/a", "use crate::{\n    ports::{self, A as B},\n    node::{C, d::*},\n};", 2),
+        ("metrics/a", "f(\"http://a\", crate::node::g::<u8>());", 1),
+        ("metrics/a", "use super::super::node;", 1),
+        ("metrics/a", "use super::{super::node, node};", 1),
+        ("metrics/mod", "mod tests {\n    use super::node;\n}\nuse super::node;", 1),
+        ("metrics/mod", "use super::*;", 1),
+        ("metrics/a", "use crate as root;", 1),
+        ("metrics/a", "use crate::model::Offset;", 1),
+        ("metrics/a", "/// See [`crate::node`].\npub(crate) use crate::ports::Port;", 0),
         ("cli/a", "use duramen::{node, testing};", 1),
-        ("partition/mod", "pub use crate::actors::{handle, log};", 2),
-        ("partition/a", "pub use crate::actors::handle;", 1),
+        ("ports/mod", "pub use crate::metrics::{handle, log};", 2),
+        ("ports/a", "pub use crate::metrics::handle;", 1),
     ] {
         let source = Source { path: format!("src/{file}.rs").into(), text: format!("{code}\n") };
         assert_eq!(imports_out_of_order(&source).len(), count, "{file}: {code}");
@@ -289,10 +266,10 @@ fn an_import_of_a_later_folder_is_found_in_any_spelling() {
 #[test]
 fn the_architecture_lists_the_folders_in_their_order() {
     let page = fs::read_to_string(root().join("ARCHITECTURE.md")).unwrap();
-    let (_, table) = page.split_once("\n| layer |").unwrap();
+    let (_, table) = page.split_once("\n| folder |").unwrap();
     let rows = table.lines().skip(2).take_while(|line| line.starts_with('|'));
-    let listed: Vec<_> = rows.filter_map(|row| row.split(['`', '/']).nth(1)).collect();
-    assert_eq!(listed, FOLDERS);
+    let listed: Vec<_> = rows.filter_map(|row| row.split('`').nth(1)?.rsplit('/').nth(1)).collect();
+    assert_eq!(listed, [LAYERS[0].1, LAYERS[1].1].concat());
 }
 
 /// Whether a line of code has a path that begins with `name`. The binary's `duramen::` counts as `crate::`.
@@ -334,10 +311,10 @@ fn modules_keep_their_borders() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-#[test]
-fn the_client_crate_needs_nothing_of_the_server() {
+/// Returns a package and all that it depends on.
+fn needed_by(package: &str) -> Vec<String> {
     let lock = fs::read_to_string(root().join("Cargo.lock")).unwrap();
-    let mut needed = vec!["duramen-client"];
+    let mut needed = vec![package];
     let mut next = 0;
     while let Some(name) = needed.get(next) {
         let head = format!("\nname = \"{name}\"\n");
@@ -350,9 +327,25 @@ fn the_client_crate_needs_nothing_of_the_server() {
         }
         next += 1;
     }
-    assert!(needed.contains(&"hyper"), "{needed:?}");
-    for server in ["actix", "raft", "casbin", "memberlist", "object_store"] {
-        assert!(!needed.contains(&server), "{server}");
+    needed.into_iter().map(String::from).collect()
+}
+
+#[test]
+fn crates_keep_their_borders() {
+    let borders: [(&str, &[&str]); 7] = [
+        ("duramen-client", &["actix", "raft", "casbin", "memberlist", "object_store"]),
+        ("duramen-log", &["duramen-metadata", "tokio"]),
+        ("duramen-raft", &["duramen-log", "duramen-api"]),
+        ("duramen-actors", &["duramen-commands", "duramen-ops", "duramen-net", "duramen-services"]),
+        ("duramen-net", &["duramen-api"]),
+        ("duramen-runtime", &["duramen-commands", "duramen-frontends"]),
+        ("duramen-admin", &["duramen-log", "duramen-raft"]),
+    ];
+    for (package, forbidden) in borders {
+        let needed = needed_by(package);
+        assert!(needed.iter().any(|it| it == "duramen-model"), "{package}: {needed:?}");
+        let wrong: Vec<_> = needed.iter().filter(|it| forbidden.contains(&it.as_str())).collect();
+        assert!(wrong.is_empty(), "{package} depends on {wrong:?}");
     }
 }
 
@@ -386,7 +379,7 @@ fn every_module_has_a_header_and_a_meaningful_name() {
 #[test]
 fn only_tests_depend_on_the_simulated_kernel() {
     let crates = fs::read_dir(root().join("crates")).unwrap().map(|entry| entry.unwrap().path());
-    for folder in crates.chain([root().to_owned()]) {
+    for folder in crates.chain(NESTED_CRATES.map(|it| root().join(it))).chain([root().to_owned()]) {
         let manifest = fs::read_to_string(folder.join("Cargo.toml")).unwrap();
         // A profile sets a crate's optimisation level, and adds no dependency.
         let tables = manifest.split("\n[").filter(|table| !table.starts_with("profile."));

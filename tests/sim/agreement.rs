@@ -1,12 +1,12 @@
 //! Checks Raft's safety properties at every commit, vote and election, before retention or a snapshot can erase the
-//! evidence. `duramen_metadata::raft_events` has the events.
+//! evidence. `duramen_hooks::raft_events` has the events.
 //!
 //! Replicas report only the votes that they send and the entries that they apply, both of which must be durable. A
 //! power cut, even during the cluster's founding, therefore needs no exception. Nor does a topic that is recreated or
 //! restored, or a replica that is repaired, because each gets a new id or a new founder.
 
 use crate::{replica_state, story};
-use duramen_metadata::raft_events::{self, RaftEvent, ReplicaLogState};
+use duramen_hooks::raft_events::{self, RaftEvent, ReplicaLogState};
 use duramen_model::{GroupId, NodeId, RaftIndex, ReplicaId, Term};
 use duramen_sim::{Machine, elapsed, unobserved};
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,7 +3,7 @@
 use crate::faults::FaultKind;
 use crate::options::Options;
 use crate::{regressions, runner};
-use duramen_metadata::injected::InjectedBug::{self, *};
+use duramen_hooks::injected::InjectedBug::{self, *};
 use std::ops::RangeInclusive;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};

@@ -1,5 +1,5 @@
 //! Records the coverage points that a seed reaches, and stops a node at one so that a fault can hit it there.
-//! `duramen_metadata::coverage` explains coverage points.
+//! `duramen_hooks::coverage` explains coverage points.
 
 use crate::plan::chance_for;
 use crate::story;
@@ -48,7 +48,7 @@ pub fn ignore_during(work: impl FnOnce()) {
 }
 
 pub fn install() {
-    duramen_metadata::coverage::observe(on_point);
+    duramen_hooks::coverage::observe(on_point);
 }
 
 /// Waits until a machine reaches a selected point, and returns that machine. Unless it is the machine of the test's own

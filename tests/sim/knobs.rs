@@ -1,4 +1,4 @@
-//! Decides which of the product's knobs a seed shrinks. `duramen_metadata::knobs` explains knobs.
+//! Decides which of the product's knobs a seed shrinks. `duramen_hooks::knobs` explains knobs.
 //!
 //! A knob's value depends only on the seed and the knob's name, so adding a knob does not change the others.
 
@@ -28,7 +28,7 @@ pub fn install(seed: u64, options: &Options) {
     }
     let percent = pick(&mut chance_for(seed, ALL_KNOBS), &[0, 25, 50, 50, 90]);
     PLAN.get_or_init(|| KnobPlan { seed, percent, dropped: options.without.clone() });
-    duramen_metadata::knobs::set_chooser(choose);
+    duramen_hooks::knobs::set_chooser(choose);
 }
 
 /// Returns whether this seed shrinks the knob. A workload can use this to send the load that reaches the small limit.

@@ -4,7 +4,7 @@ use crate::availability::LastingFaultKind;
 use crate::drills::Drill;
 use crate::faults::FaultKind;
 use crate::workloads;
-use duramen_metadata::injected::InjectedBug;
+use duramen_hooks::injected::InjectedBug;
 use duramen_sim::parse_seeds;
 use std::ops::RangeInclusive;
 use std::str::FromStr;

@@ -1,17 +1,17 @@
 //! Compares the state of each replica with its own files and with the other replicas, while the cluster runs.
-//! `duramen::actors::inspection` has the events.
+//! `duramen_actors::inspection` has the events.
 //!
 //! Clients notice a wrong state on one replica only if further faults make them depend on it. These checks need no
 //! such luck.
 
 use crate::agreement::{self, Violation};
 use crate::story;
-use duramen::actors::inspection::{self, ReplicaInspector, ReplicaStateEvent};
 use duramen::log::Log;
 use duramen::log::disk::RealDisk;
 use duramen::log::producers::ProducerTable;
-use duramen::raft::{HardState, Membership};
+use duramen_actors::inspection::{self, ReplicaInspector, ReplicaStateEvent};
 use duramen_model::{GroupId, Offset, RaftIndex, ReplicaId};
+use duramen_raft::{HardState, Membership};
 use duramen_sim::{Machine, unobserved};
 use std::collections::BTreeMap;
 use std::hash::RandomState;

@@ -27,7 +27,7 @@ const START_GAP_MAX: Duration = Duration::from_millis(600);
 /// Returns whether all rules held.
 pub fn play(seed: u64, options: &Options) -> bool {
     std::panic::set_hook(Box::new(|panic| story::broken("nothing panics", panic)));
-    options.bug.into_iter().for_each(duramen_metadata::injected::inject);
+    options.bug.into_iter().for_each(duramen_hooks::injected::inject);
     let regression = options.regression.as_deref().and_then(regressions::find);
     agreement::install();
     duramen_services::replay_check::enable();

@@ -2,7 +2,7 @@
 //! restore topics into the running cluster.
 
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::refusal::Refusal;
+use duramen_cluster::refusal::Refusal;
 use futures_util::future::BoxFuture;
 use std::fmt;
 

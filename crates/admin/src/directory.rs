@@ -4,7 +4,7 @@ use duramen_api::directory::{
     DirectoryApi, RegisteredServiceAddress, ServiceDirectoryError, ServiceDiscoveryRequest,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::refusal::Refusal;
+use duramen_cluster::refusal::Refusal;
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::time::Duration;

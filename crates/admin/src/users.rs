@@ -3,10 +3,10 @@
 
 use duramen_api::confirmed_catalogue::{ConfirmError, ConfirmedCatalogue};
 use duramen_api::control::{Answering, ControlApi, ControlError};
-use duramen_frontends::cluster::await_and_audit;
-use duramen_frontends::net::authenticator::CallerAuthorizer;
+use duramen_cluster::view::await_and_audit;
 use duramen_metadata::cluster::options::OptionChange;
 use duramen_metadata::cluster::{Outcome, QuotaChange, UserChange};
+use duramen_net::authenticator::CallerAuthorizer;
 use std::time::Duration;
 use tokio::time::timeout;
 

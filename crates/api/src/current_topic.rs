@@ -10,7 +10,7 @@
 use super::confirm::{catch_up_if_unknown, is_confirmed};
 use super::keys::KeyValueTopicMetadata;
 use super::topics::{LocalOrRemotePartition, TopicError, Topics};
-use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_model::TopicName;
 use futures_util::future::{Either, select};
 use std::pin::pin;

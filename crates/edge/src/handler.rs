@@ -5,9 +5,9 @@ use super::forwarded::add_forwarding_headers;
 use super::headers::{HttpPreconditions, normalise, remove_hop_by_hop};
 use super::stored::{CacheReuseReason, CacheableHttpRequest};
 use bytes::Bytes;
-use duramen_frontends::net::browser::{CheckedClients, uses_foreign_name};
-use duramen_frontends::net::proxy::is_proxied;
 use duramen_http_client::Body;
+use duramen_net::browser::{CheckedClients, uses_foreign_name};
+use duramen_net::proxy::is_proxied;
 use http::header::{
     CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, IF_MATCH,
     IF_UNMODIFIED_SINCE, RANGE,

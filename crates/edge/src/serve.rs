@@ -1,8 +1,8 @@
 //! Accepts and serves an edge's client connections.
 
 use super::EdgeCache;
-use duramen_frontends::net::drain::GracefulShutdownSignal;
-use duramen_frontends::net::listener::{AcceptedConnection, Listener};
+use duramen_net::drain::GracefulShutdownSignal;
+use duramen_net::listener::{AcceptedConnection, Listener};
 use http_body_util::BodyExt;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;

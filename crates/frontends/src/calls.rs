@@ -1,8 +1,8 @@
 //! Request instrumentation shared by all front ends. Each request is assigned an id, counted, timed and linked to the
 //! client's trace.
 
-use crate::net::authenticator::{Credentials, is_basic};
 use duramen_client::wire::peer::PeerProof;
+use duramen_net::authenticator::{Credentials, is_basic};
 use duramen_observe::metrics::{Outcome, Protocol, ProtocolMetrics};
 use duramen_observe::{
     Begun, Call, CurrentActorMessage, CurrentActorMessageGuard, Instruments, PathId, TraceContext,

@@ -2,11 +2,6 @@
 //! the key. A write goes to the leader of the key's partition. Start reading at `KeyValueRequestHandler::get` and
 //! `KeyValueRequestHandler::put`.
 
-use crate::net::authenticator::CallerAuthorizer;
-use crate::peers::connection_pool::{PeerCallError, PeerConnectionPool, with_topic_id};
-use crate::peers::router::ITEMS_AT_ONCE;
-use crate::refusal::Refusal;
-use crate::route::PartitionRouter;
 use bytes::Bytes;
 use duramen_api::current_topic::{
     FreshOrStaleTopicMetadata, FreshlyResolvedTopic, ResolveTopicError, partition_by_id,
@@ -21,9 +16,14 @@ use duramen_api::topics::LocalOrRemotePartition;
 use duramen_client::KEYS_MAX;
 use duramen_client::wire::convert::{record_from_duramen, record_to_duramen};
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::peers::connection_pool::{PeerCallError, PeerConnectionPool, with_topic_id};
+use duramen_cluster::peers::router::ITEMS_AT_ONCE;
+use duramen_cluster::refusal::Refusal;
+use duramen_cluster::route::PartitionRouter;
 use duramen_metadata::access::Action;
 use duramen_model::memory::{MemoryCharge, MemoryPool};
 use duramen_model::{Clock, Offset, Record, partition_of_key};
+use duramen_net::authenticator::CallerAuthorizer;
 use futures_util::{StreamExt, stream};
 use pb::keys_client::KeysClient;
 use pb::put_key_request::Condition::{IfAbsent, IfVersion};

@@ -1,4 +1,4 @@
-//! The front ends: gRPC, HTTP, Kafka and DNS, on the listeners of [`net`]. Internal to duramen.
+//! The front ends: gRPC, HTTP, Kafka and DNS, on the listeners of [`duramen_net`]. Internal to duramen.
 //!
 //! Front ends hold no log state. They check requests, pass them on through [`duramen_api::topics::Topics`] and
 //! [`duramen_api::partition::Partition`], and translate the responses. Start reading at `backend.rs`, and then at the
@@ -10,17 +10,9 @@
 pub mod backend;
 pub mod cache;
 mod calls;
-pub mod cluster;
 pub mod dns;
-mod groups;
 pub mod grpc;
 pub mod http;
 pub mod kafka;
 mod keys;
-pub mod net;
-pub mod peers;
 mod queue;
-pub mod refusal;
-pub mod route;
-pub mod storage;
-pub mod transactions;

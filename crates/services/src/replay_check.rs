@@ -5,7 +5,7 @@
 //! feature `injected-bugs`, which only tests enable, the check never runs.
 
 use crate::state_machine::{KeyValueUpdate, MonotonicAndWallTime, ServiceStateMachine};
-use duramen_metadata::injected::IS_OWN_TEST_BUILD;
+use duramen_hooks::injected::IS_OWN_TEST_BUILD;
 use duramen_model::Offset;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};

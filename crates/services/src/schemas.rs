@@ -8,7 +8,7 @@ use super::state_machine::{
 };
 use bytes::Bytes;
 use duramen_api::schemas::{RegistryEdit, RegistryState};
-use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;

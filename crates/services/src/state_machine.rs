@@ -3,7 +3,7 @@
 
 use crate::memory::{LiveRecords, RoomToGrow};
 use bytes::Bytes;
-use duramen_metadata::knob;
+use duramen_hooks::knob;
 use duramen_model::{Offset, Record, Timestamp};
 use hashbrown::HashTable;
 use std::collections::VecDeque;

@@ -3,8 +3,8 @@
 
 use super::calls::{PeerCalls, ReplicaControl};
 use super::confirmations::CatalogueFreshnessChecker;
-use crate::actors::handle::PartitionHandle;
-use crate::actors::task::blocking_if_large;
+use crate::handle::PartitionHandle;
+use crate::task::blocking_if_large;
 use bytes::Bytes;
 use duramen_api::cluster_observer::ClusterObserver;
 use duramen_api::control::{
@@ -204,7 +204,7 @@ impl Control {
         self.0.progress.lock().is_removed
     }
 
-    pub(crate) fn set_disk_ignores_case(&self, ignores_case: bool) {
+    pub fn set_disk_ignores_case(&self, ignores_case: bool) {
         self.0.disk_ignores_case.store(ignores_case, Ordering::Relaxed);
     }
 
@@ -338,7 +338,7 @@ impl Control {
     }
 
     /// Lets the controller see this node's connections, which reveal a lost node sooner than gossip does.
-    pub(crate) fn use_connections(&self, connections: Weak<dyn Connections>) {
+    pub fn use_connections(&self, connections: Weak<dyn Connections>) {
         self.0.connections.get_or_init(|| connections);
     }
 

@@ -1,13 +1,13 @@
 //! Reads the committed records of the controller's Raft group in order, and publishes the resulting catalogue.
 
 use super::change::{CommandApplyResult, Control};
-use crate::actors::task::blocking_if_large;
+use crate::task::blocking_if_large;
 use duramen_api::control::ControlApi;
 use duramen_api::partition::{PartitionApi, ReadError};
+use duramen_hooks::{coverage_point, knob};
 use duramen_metadata::cluster::{
     Catalogue, CatalogueLogReplayer, RecordReplayOutcome, ReplayError,
 };
-use duramen_metadata::{coverage_point, knob};
 use duramen_model::{Offset, Record};
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,16 +3,16 @@
 //! cluster together: the first one bootstraps it, and the others join.
 
 use super::change::Control;
-use crate::actors::handle::PartitionHandle;
+use crate::handle::PartitionHandle;
 use duramen_api::control::{
     Answered, ControlApi, ControlError, Joined, Joining, KnownMember, NodeJoinRequest,
 };
 use duramen_api::presence::{Presence, Seen};
 use duramen_guards::Backoff;
+use duramen_hooks::coverage_point;
 use duramen_metadata::cluster::{
     Catalogue, Command, DAMAGED_LABEL, NodeReport, NodeState, SLOW_DISK_LABEL,
 };
-use duramen_metadata::coverage_point;
 use duramen_model::{
     Clock, DetailedReason, Disposition, LogThrottle, NodeId, PREVIOUS_PROTOCOL, ReplicaId,
 };

@@ -2,8 +2,7 @@
 //! leads. The controller's leader also plans the placement of replicas, and sets the members of its own Raft group.
 
 use super::change::Control;
-use crate::actors::task::blocking_if_large;
-use crate::raft::Membership;
+use crate::task::blocking_if_large;
 use duramen_api::confirmed_catalogue::CONFIRM_TIMEOUT;
 use duramen_api::control::{ControlApi, ControlError};
 use duramen_metadata::cluster::planner::{ControllerTargets, PlannerInputs};
@@ -12,6 +11,7 @@ use duramen_metadata::cluster::{
     ReplicaState,
 };
 use duramen_model::{Clock, GroupId, NodeId, PREVIOUS_PROTOCOL, Term};
+use duramen_raft::Membership;
 use slog::{Logger, debug, info, warn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -427,7 +427,7 @@ fn changed_group_report(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::actors::controller::{ControlParts, PeerCalls, ReplicaControl};
+    use crate::controller::{ControlParts, PeerCalls, ReplicaControl};
     use bytes::Bytes;
     use duramen_api::control::{Answered, Answering, Joined, NodeJoinRequest};
     use duramen_api::presence::PresenceBoard;

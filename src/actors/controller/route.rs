@@ -2,7 +2,7 @@
 
 use super::change::{Control, RETRY_DELAY_MAX, acl_count, unavailable};
 use super::follow::ITEM_BYTES;
-use crate::actors::task::blocking_if_large;
+use crate::task::blocking_if_large;
 use bytes::Bytes;
 use duramen_api::control::{
     Answered, ControlApi, ControlError, Joined, KnownMember, NodeJoinRequest,

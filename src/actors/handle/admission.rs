@@ -1,8 +1,8 @@
 //! Admits proposals to the raft actor, and turns its refusals into errors for producers.
 
 use super::{PartitionHandle, RETRY_AFTER};
-use crate::actors::raft::{ProposalPermit, RaftActor};
 use crate::partition::facts::OverloadFacts;
+use crate::raft::{ProposalPermit, RaftActor};
 use duramen_api::partition::{LeaderHint, ProduceError};
 use duramen_api::readers::Gone;
 use duramen_model::ReplicaId;

@@ -1,8 +1,8 @@
 //! Checks a produce request against the limits of its partition.
 
-use crate::log::batch::{self, BatchError, BatchLimits, HEADERS_MAX, ValidBatches};
 use bytes::Bytes;
 use duramen_api::partition::ProduceError;
+use duramen_log::batch::{self, BatchError, BatchLimits, HEADERS_MAX, ValidBatches};
 use duramen_model::released_texts::RECORD_LIMIT;
 use duramen_model::{DetailedReason, Record};
 

@@ -9,12 +9,12 @@ use duramen_model::Offset;
 impl PartitionHandle {
     /// Returns a handle that also reads records that clients have deleted but that are still on disk.
     #[must_use]
-    pub(crate) fn with_deleted(&self) -> Self {
+    pub fn with_deleted(&self) -> Self {
         Self { shows_deleted: true, ..self.clone() }
     }
 
     /// Returns the offset below which compaction may have removed records.
-    pub(crate) fn compacted_offset(&self) -> Offset {
+    pub fn compacted_offset(&self) -> Offset {
         self.inner
             .published
             .history()
@@ -26,7 +26,7 @@ impl PartitionHandle {
     ///
     /// `open` lists the producer id and first offset of each transaction that was still open at `end`. The batches of
     /// those transactions are omitted, even if the transaction committed later.
-    pub(crate) async fn read_at_cut(
+    pub async fn read_at_cut(
         &self,
         from: Offset,
         end: Offset,

@@ -1,8 +1,8 @@
 //! Decodes stored batches for readers that want single records.
 
 use super::PartitionHandle;
-use crate::log::batch::{self, BatchLimits};
 use duramen_api::partition::{Chunk, Page, PartitionApi, ReadError};
+use duramen_log::batch::{self, BatchLimits};
 use duramen_model::{Header, Offset, Record};
 
 impl PartitionHandle {
@@ -62,7 +62,7 @@ fn payload_bytes(record: &Record) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::batch::{BatchBuilder, Compression};
+    use duramen_log::batch::{BatchBuilder, Compression};
     use duramen_model::Timestamp;
 
     fn chunk(batches: &bytes::Bytes, next: u64) -> Chunk {

@@ -1,10 +1,10 @@
 //! Filters a read according to its isolation level, which may hide open transactions, aborted transactions and markers.
 
 use super::PartitionHandle;
-use crate::log::batch::BatchHeader;
 use crate::partition::settled::Settled;
 use duramen_api::confirm::catch_up_to;
 use duramen_api::partition::{Chunk, Isolation, PartitionApi, ReadError};
+use duramen_log::batch::BatchHeader;
 use duramen_model::Offset;
 use std::ops::Range;
 

@@ -21,7 +21,6 @@ use super::raft::{
     BatchTransactionInfo, ProposalBody, ProposalPosition, Propose, RaftActor, ReadIndex,
 };
 use super::tiering::SharedObjectStoreHandle;
-use crate::log::batch::{self, BatchBuilder, BatchLimits, Compression, ValidBatches};
 use crate::partition::facts::{GroupFacts, OverloadFacts, PartitionFacts};
 use crate::partition::published::{Phase, Published};
 use crate::partition::service_failures::ServiceFailureTracker;
@@ -40,8 +39,9 @@ use duramen_api::producers::{Marker, OpenTransaction, ProducerState};
 use duramen_api::readers::Reader;
 use duramen_api::tiering::TieringStatus;
 use duramen_api::wait::until_notified;
+use duramen_hooks::injected::{InjectedBug, is_injected};
+use duramen_log::batch::{self, BatchBuilder, BatchLimits, Compression, ValidBatches};
 use duramen_metadata::cluster::RecordRules;
-use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{Clock, Durability, LogThrottle, Offset, Record, Term, Timestamp};
 use duramen_observe::Instruments;
 use duramen_supervision::{ActorRef, State};
@@ -170,7 +170,7 @@ impl PartitionHandle {
 
     /// Returns the plugin queue that appends go through. The queue stays in use after the topic's plugins are removed,
     /// so that new appends cannot overtake those that are still queued.
-    pub(crate) fn plugin_queue(&self) -> Option<&PluginQueue> {
+    pub fn plugin_queue(&self) -> Option<&PluginQueue> {
         self.inner.plugins.get().map(|queue| &**queue)
     }
 
@@ -188,7 +188,7 @@ impl PartitionHandle {
         self.inner.raft.restarts()
     }
 
-    pub(crate) fn is_thread_hung(&self) -> bool {
+    pub fn is_thread_hung(&self) -> bool {
         self.inner.raft.is_thread_hung()
     }
 
@@ -333,7 +333,7 @@ impl PartitionHandle {
 
     /// Resolves once `condition` holds. It is checked at each change of the partition's state, and at the other changes
     /// that `Published::state_changes` signals.
-    pub(crate) async fn wait_until(&self, condition: impl Fn() -> bool) {
+    pub async fn wait_until(&self, condition: impl Fn() -> bool) {
         let PartitionHandleInner { raft, published, .. } = &*self.inner;
         tokio::select! {
             () = until_notified(&published.state_changes, &condition) => {}

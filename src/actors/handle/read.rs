@@ -1,9 +1,9 @@
 //! The code that all reads share: the committed range, the blocking pool, and errors for readers.
 
 use super::{PartitionHandle, RETRY_AFTER};
-use crate::log::{LogError, LogView};
 use crate::partition::published::Phase;
 use duramen_api::partition::{PartitionApi, ReadError};
+use duramen_log::{LogError, LogView};
 use duramen_model::{Offset, with_causes};
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,14 +2,14 @@
 
 use super::PartitionHandle;
 use super::check::{encoded_bytes_max, invalid};
-use crate::actors::raft::ProposalBody;
-use crate::log::batch::{
-    self, BatchBuilder, BatchError, BatchLimits, DecompressedBatch, RecordShape, ValidBatches,
-};
 use crate::partition::table::Placement;
+use crate::raft::ProposalBody;
 use bytes::Bytes;
 use duramen_api::partition::PartitionApi;
 use duramen_api::partition::{FaultKind, ProduceError, RECORD_FAULTS_MAX, RecordFault};
+use duramen_log::batch::{
+    self, BatchBuilder, BatchError, BatchLimits, DecompressedBatch, RecordShape, ValidBatches,
+};
 use duramen_metadata::cluster::RecordRules;
 use duramen_metadata::cluster::acknowledged_copies;
 use duramen_model::{Offset, Record, Timestamp};
@@ -25,7 +25,7 @@ const AHEAD_MS_MAX: i64 = 3_600_000;
 
 impl PartitionHandle {
     /// Sets the topic's rules for the records of later requests, and whether the topic has time-based retention.
-    pub(crate) fn set_record_rules(&self, rules: RecordRules, expires_by_age: bool) {
+    pub fn set_record_rules(&self, rules: RecordRules, expires_by_age: bool) {
         self.inner.rules.store((rules != RecordRules::default()).then(|| Arc::new(rules)));
         self.inner.expires_by_age.store(expires_by_age, Ordering::Relaxed);
     }

@@ -1,11 +1,11 @@
 //! Reads stored batches for clients. Batches that are no longer on the replica's disk are read from the object store.
 
 use super::{PartitionHandle, RETRY_AFTER};
-use crate::history::Event;
-use crate::log::{LogError, LogOrColdFileReadError, LogView, ReadMode, ReadOutcome};
 use bytes::Bytes;
 use duramen_api::compaction::CompactionStatus;
 use duramen_api::partition::{Chunk, PartitionApi, ReadError};
+use duramen_history::Event;
+use duramen_log::{LogError, LogOrColdFileReadError, LogView, ReadMode, ReadOutcome};
 use duramen_model::{Offset, Timestamp};
 use std::sync::Arc;
 
@@ -57,7 +57,7 @@ impl PartitionHandle {
                 ReadOutcome::Chunk(chunk) if chunk.batches.is_empty() && chunk.next > at => {
                     at = chunk.next;
                 }
-                ReadOutcome::Chunk(crate::log::Chunk { batches, base, next, records }) => {
+                ReadOutcome::Chunk(duramen_log::Chunk { batches, base, next, records }) => {
                     return Ok(Chunk { batches, base, next, records });
                 }
                 _ => return Ok(Chunk { batches: Bytes::new(), base: at, next: at, records: 0 }),

@@ -1,15 +1,15 @@
 //! Reads a tiered partition's old records, those below the replica's local start offset, from the object store.
 
 use super::PartitionHandle;
-use crate::actors::tiering::SharedObjectStoreHandle;
-use crate::actors::tiering::cache::{CachedObjectRange, ObjectRangeRequest, TieredObjectCache};
-use crate::history::Event;
-use crate::log::cold::first_since;
-use crate::log::{LogView, ReadMode, ReadOutcome};
 use crate::partition::tiered::TieredReplica;
-use crate::tiering::TieredObject;
+use crate::tiering::SharedObjectStoreHandle;
+use crate::tiering::cache::{CachedObjectRange, ObjectRangeRequest, TieredObjectCache};
 use bytes::Bytes;
 use duramen_api::partition::{Chunk, PartitionApi, ReadError};
+use duramen_history::Event;
+use duramen_history::objects::TieredObject;
+use duramen_log::cold::first_since;
+use duramen_log::{LogView, ReadMode, ReadOutcome};
 use duramen_model::{Offset, Timestamp, with_causes};
 use duramen_supervision::{ActorRef, State};
 use std::pin::pin;
@@ -24,7 +24,7 @@ const WAIT_MAX: Duration = Duration::from_secs(4);
 const STEP_BYTES: usize = 256 << 10;
 
 impl PartitionHandle {
-    pub(crate) fn set_store(&self, store: Arc<SharedObjectStoreHandle>) {
+    pub fn set_store(&self, store: Arc<SharedObjectStoreHandle>) {
         self.inner.store.get_or_init(|| store);
     }
 
@@ -38,12 +38,12 @@ impl PartitionHandle {
 
     /// Returns the replica's tiering state if `offset` is below the local records, and so can only be in the object
     /// store.
-    pub(crate) fn tier_for(&self, offset: Offset) -> Option<&TieredReplica> {
+    pub fn tier_for(&self, offset: Offset) -> Option<&TieredReplica> {
         let tier = self.inner.published.tier()?;
         (offset < self.local_start(&*self.inner.published.view()?)).then_some(tier)
     }
 
-    pub(crate) fn start_if_known(&self) -> Result<Offset, ReadError> {
+    pub fn start_if_known(&self) -> Result<Offset, ReadError> {
         let start = self.start_in(&*self.view()?);
         match self.tier_for(start) {
             Some(tier) if tier.start().is_none() => Err(self.inner.published.not_listed()),
@@ -67,7 +67,7 @@ impl PartitionHandle {
 
     /// Reads batches from the object store, out of a single cached range of one object. Returns an empty chunk if the
     /// offsets that it covers have no records.
-    pub(crate) async fn read_tiered(
+    pub async fn read_tiered(
         &self,
         tier: &TieredReplica,
         from: Offset,
@@ -78,7 +78,7 @@ impl PartitionHandle {
         let (piece, _) = self.wait_for_cached_range(self.load(tier, object, from, None)).await?;
         let end = piece.part.offsets.end;
         let chunk = match piece.reader.read(from, until, max_bytes, ReadMode::Cached) {
-            Ok(Some(ReadOutcome::Chunk(crate::log::Chunk { batches, base, next, records }))) => {
+            Ok(Some(ReadOutcome::Chunk(duramen_log::Chunk { batches, base, next, records }))) => {
                 Chunk { batches, base, next, records }
             }
             Ok(outcome) => {

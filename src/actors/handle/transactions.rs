@@ -2,11 +2,11 @@
 
 use super::check::{check_request, invalid};
 use super::{PartitionHandle, RETRY_AFTER};
-use crate::actors::raft::{BatchTransactionInfo, ListProducers, ProposalBody};
-use crate::log::batch::validate_transactional;
+use crate::raft::{BatchTransactionInfo, ListProducers, ProposalBody};
 use bytes::Bytes;
 use duramen_api::partition::{PartitionApi, PendingAck, ProduceError, ReadError};
 use duramen_api::producers::{Marker, OpenTransaction, ProducerState};
+use duramen_log::batch::validate_transactional;
 use tokio::sync::oneshot;
 
 impl PartitionHandle {
@@ -53,7 +53,7 @@ impl PartitionHandle {
     }
 
     /// Returns the age of an open transaction.
-    pub(crate) fn age_ms(&self, open: &OpenTransaction) -> i64 {
+    pub fn age_ms(&self, open: &OpenTransaction) -> i64 {
         self.inner.clock.wall().0.saturating_sub(open.since.0)
     }
 

@@ -9,13 +9,13 @@ use super::jobs::Report;
 use super::open_log::OpenLogWithJobState;
 use super::saved_state::save_hard_state;
 use super::worker::{LogWorker, LogWorkerFailure};
-use crate::actors::inspection::inspect_log;
-use crate::log::producers::{self, ProducerTable};
-use crate::log::{CancellableWrite, LogError, Priority, SegmentSync};
-use crate::raft::HardState;
-use duramen_metadata::coverage_point;
+use crate::inspection::inspect_log;
+use duramen_hooks::coverage_point;
+use duramen_log::producers::{self, ProducerTable};
+use duramen_log::{CancellableWrite, LogError, Priority, SegmentSync};
 use duramen_model::RaftIndex;
 use duramen_observe::Wait;
+use duramen_raft::HardState;
 use std::sync::Arc;
 
 /// The disk space that the file of an empty producer table takes.

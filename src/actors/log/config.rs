@@ -8,20 +8,20 @@ use super::jobs::LogJob;
 use super::open_log::OpenLogWithJobState;
 use super::worker::LogWorkerFailure;
 use super::{LogActor, LogPlan};
-use crate::actors::tiering::SharedObjectStoreHandle;
-use crate::history::tiering::TopicTieringSettings;
-use crate::history::{Event, TopicCompactionPolicy};
-use crate::log::compact::{CompactionMode, TopicCompactionRules};
-use crate::log::{LogOptions, loss_marker};
 use crate::partition::tiered::ReplicaTieringDeps;
+use crate::tiering::SharedObjectStoreHandle;
 use actix::Context;
 use arc_swap::ArcSwap;
+use duramen_history::tiering::TopicTieringSettings;
+use duramen_history::{Event, TopicCompactionPolicy};
+use duramen_log::compact::{CompactionMode, TopicCompactionRules};
+use duramen_log::{LogOptions, loss_marker};
 use duramen_model::{Durability, TopicId};
 use std::sync::Arc;
 
 /// A snapshot of a log's configuration. It is replaced as a whole when a setting changes.
 #[derive(Debug)]
-pub(crate) struct LogConfig {
+pub struct LogConfig {
     /// `None` for the controller's log, and for a log outside a node.
     pub topic: Option<TopicId>,
     /// The log's options. In a tiered replica, the retention limits here apply only to the local disk.
@@ -85,12 +85,12 @@ impl LogConfig {
 
 impl LogPlan {
     /// Returns the newest version of the log's configuration, which the log may not have adopted yet.
-    pub(crate) fn config(&self) -> Arc<LogConfig> {
+    pub fn config(&self) -> Arc<LogConfig> {
         self.config_cell().load_full()
     }
 
     /// Stores a new version of the configuration. The log actor adopts it with its next append or housekeeping run.
-    pub(crate) fn set_config(&self, config: LogConfig) {
+    pub fn set_config(&self, config: LogConfig) {
         let has_passes = config.policy.is_compaction_enabled;
         self.config_cell().store(Arc::new(config));
         self.published.history().set_compaction_enabled(has_passes);

@@ -1,7 +1,7 @@
 //! Describes how far a replica exceeds its size limit, and how its open segment contributes to that.
 
 use super::plan::LogPlan;
-use crate::log::is_surplus_segment;
+use duramen_log::is_surplus_segment;
 
 /// A replica that is larger than `retention_bytes` or `local_retention_bytes` allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub struct OversizedReplicaReport {
 
 impl LogPlan {
     /// Returns how far the replica exceeds its size limit, or `None` if it is within the limit or is not recovered yet.
-    pub(crate) fn excess(&self) -> Option<OversizedReplicaReport> {
+    pub fn excess(&self) -> Option<OversizedReplicaReport> {
         let config = self.config();
         let limit_bytes = config.options.retention_bytes_max?;
         let log = self.published.view()?;

@@ -2,8 +2,8 @@
 
 use super::background::STALL_THRESHOLD;
 use super::plan::LogPlan;
-use crate::actors::raft::AppendResult;
-use crate::log::{Entry, LogError};
+use crate::raft::AppendResult;
+use duramen_log::{Entry, LogError};
 use duramen_model::{Durability, with_causes};
 use duramen_observe::TraceContext;
 use std::time::Duration;

@@ -4,7 +4,7 @@ use super::background::Work;
 use super::jobs;
 use super::open_log::OpenLogWithJobState;
 use super::worker::LogWorkerFailure;
-use crate::actors::raft::SpaceReturned;
+use crate::raft::SpaceReturned;
 use duramen_model::Disposition;
 use duramen_observe::Wait;
 use slog::warn;

@@ -4,10 +4,10 @@
 use super::history::{ColdFileCopyTask, ColdFileListChangeRequest, HistoryTaskDeps};
 use super::plan::CounterIncrementGuard;
 use super::{Append, LogConfig, SaveAndRetain, timers};
-use crate::actors::raft::LogReady;
-use crate::history::{FollowerProgressTracker, LogHousekeepingOutcome, LogHousekeepingPlan};
-use crate::log::{Entry, EntryPayload, SyncedPosition};
+use crate::raft::LogReady;
 use actix::Message;
+use duramen_history::{FollowerProgressTracker, LogHousekeepingOutcome, LogHousekeepingPlan};
+use duramen_log::{Entry, EntryPayload, SyncedPosition};
 use duramen_model::{Disposition, RaftIndex};
 use duramen_observe::{
     Handled, Mail, MailLoad, MailboxDepthGuard, MailboxLengthCounter, Recorder, Stamp,

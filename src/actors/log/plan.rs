@@ -4,11 +4,11 @@ use super::background::{Running, Work};
 use super::config::LogConfig;
 use super::history::NodeHistoryState;
 use super::pool::IoPool;
-use crate::log::disk::Disk;
-use crate::log::journal::LogKey;
-use crate::log::{LogOptions, Priority, SpaceAccount};
 use crate::partition::published::Published;
 use arc_swap::ArcSwap;
+use duramen_log::disk::Disk;
+use duramen_log::journal::LogKey;
+use duramen_log::{LogOptions, Priority, SpaceAccount};
 use duramen_model::{Clock, Durability, ReplicaId};
 use duramen_observe::metrics::LogMetrics;
 use duramen_observe::{Instruments, Recorder};
@@ -50,7 +50,7 @@ pub struct LogPlan {
 }
 
 /// Tells a single node, whose replicas can do without their Raft votes, from a node that may have peers.
-pub(crate) trait SingleNodeCheck: Debug + Send + Sync {
+pub trait SingleNodeCheck: Debug + Send + Sync {
     /// Returns whether the node is known to have no peers now.
     fn is_single_node(&self) -> bool;
 }
@@ -74,24 +74,24 @@ pub struct SharedLogState {
     /// The log's key in the journal, or `None` if it never uses the journal.
     pub(super) journal_key: Option<LogKey>,
     /// The resources for handling old records, which all replicas on the node share.
-    pub(crate) history: Arc<NodeHistoryState>,
+    pub history: Arc<NodeHistoryState>,
     /// The newest version of the log's configuration. See [`LogPlan::config`].
     pub(super) config: OnceLock<ArcSwap<LogConfig>>,
 }
 
 impl SharedLogState {
-    pub(crate) fn new(history: Arc<NodeHistoryState>, journal_key: Option<LogKey>) -> Self {
+    pub fn new(history: Arc<NodeHistoryState>, journal_key: Option<LogKey>) -> Self {
         Self { history, journal_key, ..Self::default() }
     }
 
     /// Makes the log claim disk space from the node's shared `space` account, with the given `priority`.
-    pub(crate) fn with_space(mut self, space: &Arc<SpaceAccount>, priority: Priority) -> Self {
+    pub fn with_space(mut self, space: &Arc<SpaceAccount>, priority: Priority) -> Self {
         self.space = Some(Arc::clone(space));
         self.priority = priority;
         self
     }
 
-    pub(crate) fn requiring_vote_unless(mut self, check: &Arc<dyn SingleNodeCheck>) -> Self {
+    pub fn requiring_vote_unless(mut self, check: &Arc<dyn SingleNodeCheck>) -> Self {
         self.single_node = Some(Arc::clone(check));
         self
     }
@@ -128,7 +128,7 @@ impl LogPlan {
     }
 
     /// Counts background work as running until the returned value is dropped.
-    pub(crate) fn begin_background_work(&self, work: Work) -> Running {
+    pub fn begin_background_work(&self, work: Work) -> Running {
         self.io_pool.background().begin(work)
     }
 

@@ -13,8 +13,8 @@ use super::scheduler::{
     RunningThreadToken, WorkerWakeupAction,
 };
 use super::timers::{self, SharedLogTimer, TimerRecipient};
-use crate::log::journal::Journal;
 use duramen_guards::OpenFiles;
+use duramen_log::journal::Journal;
 use parking_lot::{Mutex, MutexGuard};
 use std::fmt;
 use std::io;
@@ -174,7 +174,7 @@ impl IoPool {
     }
 
     /// Queues work that runs beside a log's jobs. Only a thread of the pool calls this.
-    pub(crate) fn submit_background(self: &Arc<Self>, task: BackgroundTask, is_urgent: bool) {
+    pub fn submit_background(self: &Arc<Self>, task: BackgroundTask, is_urgent: bool) {
         let needs_thread = self.background_queue.lock().push(task, is_urgent);
         if needs_thread {
             // Submitting fails only if the pool has no thread at all.

@@ -5,9 +5,9 @@
 
 use super::open_log::OpenLogWithJobState;
 use super::saved_state::save_hard_state;
-use crate::log::{Appended, Entry, EntryPayload, LogError, Priority};
 use crate::partition::published::Phase;
-use crate::raft::HardState;
+use duramen_log::{Appended, Entry, EntryPayload, LogError, Priority};
+use duramen_raft::HardState;
 
 impl OpenLogWithJobState {
     /// Appends entries. If the disk is full, retries with the disk reserve for entries that are needed to commit or to

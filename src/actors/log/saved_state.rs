@@ -2,14 +2,14 @@
 
 use super::plan::LogPlan;
 use super::worker::LogWorkerFailure;
-use crate::actors::raft::RecoveredProducerState;
-use crate::log::batch::{BatchKind, producer_batches};
-use crate::log::producers;
-use crate::log::{LogError, LogView, Recovered, stable};
-use crate::raft::{
+use crate::raft::RecoveredProducerState;
+use duramen_log::batch::{BatchKind, producer_batches};
+use duramen_log::producers;
+use duramen_log::{LogError, LogView, Recovered, stable};
+use duramen_model::{Disposition, RaftIndex, with_causes};
+use duramen_raft::{
     HARD_STATE_FILE, HARD_STATE_LOST, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState,
 };
-use duramen_model::{Disposition, RaftIndex, with_causes};
 use slog::warn;
 
 /// The maximum number of entries in one read while replaying the log to update the saved producer table.

@@ -6,7 +6,7 @@
 //! Another thread takes over the queued tasks when a thread declares that it is about to block on the disk, or when a
 //! task has waited for [`WAIT_MAX`]. A log that hangs therefore does not hold up the other logs.
 
-use duramen_metadata::injected;
+use duramen_hooks::injected;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 

@@ -1,8 +1,8 @@
 //! The parts of `OpenLogWithJobState` that handle partitions with transactions.
 
 use super::open_log::OpenLogWithJobState;
-use crate::log::producers::ProducerTable;
-use crate::log::{Entry, EntryPayload};
+use duramen_log::producers::ProducerTable;
+use duramen_log::{Entry, EntryPayload};
 use duramen_model::{Durability, Offset};
 
 impl OpenLogWithJobState {

@@ -3,8 +3,8 @@
 use super::jobs::Report;
 use super::plan::LogPlan;
 use super::{AttachedRaftAddr, LogActor, LogConfig};
-use crate::actors::raft::RaftActor;
-use crate::log::{LogError, is_full};
+use crate::raft::RaftActor;
+use duramen_log::{LogError, is_full};
 use duramen_model::{Disposition, with_causes};
 use duramen_observe::{CurrentActorMessage, Mail, Recorder};
 use duramen_supervision::{ActorEnv, FenceError, InstanceAddr, Receives};

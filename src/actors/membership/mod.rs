@@ -59,7 +59,7 @@ pub fn spec() -> ChildSpec {
 }
 
 /// Returns the addresses at which gossip sees the nodes, for connections to a node whose host name is outdated.
-pub(crate) fn fallback_addresses(board: &PresenceBoard) -> FallbackAddresses {
+pub fn fallback_addresses(board: &PresenceBoard) -> FallbackAddresses {
     let board = board.clone();
     FallbackAddresses::new(move |rpc_addr| {
         let address = board.resolve(rpc_addr)?;

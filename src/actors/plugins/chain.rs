@@ -1,12 +1,12 @@
 //! Passes the records of a produce request through each of the topic's plugins, in the configured order.
 
 use super::{Plugin, Plugins};
-use crate::actors::handle::invalid;
-use crate::actors::raft::{BatchTransactionInfo, ProposalBody};
-use crate::log::batch::{self, BatchBuilder, BatchError, BatchLimits, ValidBatches};
+use crate::handle::invalid;
+use crate::raft::{BatchTransactionInfo, ProposalBody};
 use duramen_api::partition::ProduceError;
 use duramen_api::plugins::PluginError;
 use duramen_client::wire::plugin::{PluginConnection, PluginDecision};
+use duramen_log::batch::{self, BatchBuilder, BatchError, BatchLimits, ValidBatches};
 use duramen_model::released_texts::THE_PLUGIN;
 use duramen_model::{Record, TopicName};
 use parking_lot::{Mutex, MutexGuard};

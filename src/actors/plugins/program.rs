@@ -4,7 +4,7 @@
 //! the node, which still needs the plugin while it drains. Its standard input is a pipe that closes when the node dies.
 
 use super::Plugin;
-use crate::actors::task::{self as task_actor, DrainSignal};
+use crate::task::{self as task_actor, DrainSignal};
 use duramen_supervision::ChildSpec;
 use futures_util::{Stream, StreamExt, stream};
 use rustix::process::{Pid, Signal, kill_process_group};

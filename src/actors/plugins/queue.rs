@@ -1,8 +1,8 @@
 //! Queues a partition's produce requests for the topic's plugins. The requests reach the raft actor in arrival order.
 
 use super::chain::{Chain, FAILURE_BACKOFF};
-use crate::actors::handle::PartitionHandle;
-use crate::actors::raft::ProposalBody;
+use crate::handle::PartitionHandle;
+use crate::raft::ProposalBody;
 use arc_swap::ArcSwapOption;
 use duramen_api::partition::{AckSender, PendingAck, ProduceError};
 use duramen_supervision::Admission;
@@ -48,7 +48,7 @@ impl PluginQueue {
 
     /// Starts accepting requests before the queue's actor has started. Otherwise, adding plugins to a running partition
     /// would briefly reject its producers.
-    pub(crate) fn open_early(&self) {
+    pub fn open_early(&self) {
         *self.early_requests.lock() = Some(self.open());
     }
 
@@ -59,7 +59,7 @@ impl PluginQueue {
     }
 
     /// Replaces the chain of plugins. A request that is already being processed finishes with the old chain.
-    pub(crate) fn replace_chain(&self, chain: Chain) {
+    pub fn replace_chain(&self, chain: Chain) {
         self.replacement.store(Some(Arc::new(chain)));
     }
 

@@ -5,7 +5,7 @@ use super::reads::ReadIndexSender;
 use super::{RaftActor, ReadIndex};
 use actix::prelude::*;
 use duramen_api::partition::ProduceError;
-use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use tokio::sync::oneshot;
 
 /// The time to wait for a majority to confirm leadership, as a multiple of the election timeout.

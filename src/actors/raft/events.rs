@@ -2,9 +2,9 @@
 //! Outside the simulation, these functions do nothing.
 
 use super::RaftActor;
-use crate::actors::inspection::{ReplicaStateEvent, inspector};
-use crate::log::{Entry, EntryPayload};
-use duramen_metadata::raft_events::{self, RaftEvent, ReplicaLogState};
+use crate::inspection::{ReplicaStateEvent, inspector};
+use duramen_hooks::raft_events::{self, RaftEvent, ReplicaLogState};
+use duramen_log::{Entry, EntryPayload};
 use duramen_model::{PeerKind, PeerMessage, RaftIndex, ReplicaId, Term};
 
 impl RaftActor {

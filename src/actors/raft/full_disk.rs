@@ -3,10 +3,10 @@
 //! be committed, and only a leader accepts `DeleteRecords`.
 
 use super::RaftActor;
-use crate::log::batch;
-use crate::raft::Role;
 use duramen_api::partition::ProduceError;
+use duramen_log::batch;
 use duramen_model::{PeerEntry, PeerKind, PeerMessage, PeerPayload, ReplicaId};
+use duramen_raft::Role;
 
 /// The factor by which a replica's election timeout is extended while its disk is full, so that other replicas win.
 const ELECTION_SLOWDOWN: u64 = 4;

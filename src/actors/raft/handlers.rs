@@ -8,14 +8,14 @@ use super::{
     Committed, FromPeer, ListProducers, LogReady, PeerFound, PeerLost, Persisted, Propose,
     RaftActor, ReadIndex, RetentionDue, SpaceReturned, TargetMembersChanged, Transfer, WaitOver,
 };
-use crate::actors::inspection::ReplicaStateEvent;
-use crate::actors::log::{RetentionDone, SaveAndRetain};
+use crate::inspection::ReplicaStateEvent;
+use crate::log::{RetentionDone, SaveAndRetain};
 use crate::partition::published::Phase;
 use crate::partition::sequences::ProducerSequenceTracker;
-use crate::raft::{RecoveredRaftState, Role};
 use duramen_api::partition::ProduceError;
-use duramen_metadata::coverage_point;
+use duramen_hooks::coverage_point;
 use duramen_observe::{Answer, Receipt};
+use duramen_raft::{RecoveredRaftState, Role};
 use duramen_supervision::receives;
 use slog::info;
 use std::time::Duration;

@@ -2,15 +2,15 @@
 //! one is due sends it.
 
 use super::RaftActor;
-use crate::raft::{NodeHeartbeatTable, PolicyEffect, Role};
 use duramen_model::{NodeId, PeerKind, PeerMessage, ReplicaId};
+use duramen_raft::{NodeHeartbeatTable, PolicyEffect, Role};
 use parking_lot::{Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// The [`NodeHeartbeatTable`] of a node, and its clock. Any thread may use it.
 #[derive(Debug)]
-pub(crate) struct SharedHeartbeats {
+pub struct SharedHeartbeats {
     started_at: Instant,
     table: Mutex<NodeHeartbeatTable>,
 }

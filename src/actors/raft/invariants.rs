@@ -2,7 +2,7 @@
 //! notice it only after a crash at just the right moment. Outside the simulation, these functions do nothing.
 
 use super::RaftActor;
-use duramen_metadata::raft_events::is_observed;
+use duramen_hooks::raft_events::is_observed;
 use duramen_model::{PeerKind, PeerMessage, ReplicaId};
 
 impl RaftActor {

@@ -5,7 +5,7 @@ use super::{
     ConditionsChanged, EntriesStalled, PeerFound, PeerLost, RaftActor, TargetMembersChanged,
     Transfer,
 };
-use crate::raft::{PolicyEffect, Role, TransferReason};
+use duramen_raft::{PolicyEffect, Role, TransferReason};
 use duramen_supervision::receives;
 use slog::{debug, warn};
 

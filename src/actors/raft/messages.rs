@@ -1,19 +1,19 @@
 //! The messages of the raft actor.
 
-use crate::log::batch::ValidBatches;
-use crate::log::{LogView, Placed};
 use crate::partition::sequences::{BatchTransactionInfo, RecoveredProducerState};
 use crate::partition::table::{KeyHash, KeyLookupResult};
-use crate::raft::{HardState, RunLengthEncodedRaftTerms};
 use actix::Message;
 use duramen_api::keys::Condition;
 use duramen_api::partition::{AckSender, ReadError};
 use duramen_api::producers::ProducerState;
+use duramen_log::batch::ValidBatches;
+use duramen_log::{LogView, Placed};
 use duramen_model::memory::MemoryCharge;
 use duramen_model::{
     CommitNotice, Durability, NodeId, Offset, PeerMessage, Record, ReplicaId, Term,
 };
 use duramen_observe::{Mail, MailLoad};
+use duramen_raft::{HardState, RunLengthEncodedRaftTerms};
 use duramen_supervision::{Permit, mail};
 use std::fmt;
 use std::sync::Arc;
@@ -118,7 +118,7 @@ pub struct PeerLost {
 /// A notification that entries did not reach another node, although smaller messages did.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct EntriesStalled {
+pub struct EntriesStalled {
     pub node: NodeId,
 }
 
@@ -137,12 +137,12 @@ pub struct TargetMembersChanged;
 /// The health (`NodeSelfReportedHealth`) of this node or of another one has changed.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct ConditionsChanged;
+pub struct ConditionsChanged;
 
 /// Some replica of this node has found that the disk was rolled back.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
-pub(crate) struct RollbackProved;
+pub struct RollbackProved;
 
 /// Requests a leadership transfer. A follower forwards the request to the leader only if `to` is set.
 #[derive(Debug, Message)]

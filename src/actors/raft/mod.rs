@@ -25,7 +25,7 @@ mod replica;
 mod resets;
 mod rollback;
 mod send;
-pub(crate) mod snapshots;
+pub mod snapshots;
 mod start;
 mod table;
 mod tail;
@@ -43,31 +43,31 @@ pub use messages::{
     RetentionDue, SpaceReturned, TargetMembersChanged, Transfer, WaitOver,
 };
 pub(crate) use messages::{
-    Committed, ConditionsChanged, EntriesStalled, IndexChanged, KeyWritePrecondition, ProposeIf,
-    RollbackProved, UnmetPrecondition,
+    Committed, IndexChanged, KeyWritePrecondition, ProposeIf, UnmetPrecondition,
 };
+pub use messages::{ConditionsChanged, EntriesStalled, RollbackProved};
 pub use plan::{RaftOptions, RaftPlan};
 
 use super::inspection::ReplicaStateEvent;
 use super::log::{Append, Attach, AwaitSpace, LogActor, SnapshotToInstall, WaitAwhile};
-use crate::history::FollowerProgressTracker;
-use crate::log::{Entry, EntryPayload, LogView, Placed, ResetTo};
 use crate::partition::commit_wait::CommitWait;
 use crate::partition::gather::FlushDecision;
 use crate::partition::published::Phase;
 use crate::partition::sequences::{ProducerExpiry, ProducerSequenceTracker};
-use crate::raft::{
-    GroupPolicy, HardState, LogStartAfterSnapshot, PartitionRaft, RaftEntryContent,
-    RaftEntryToAppend, RaftError, RaftStepEffects, Role,
-};
 use actix::prelude::*;
 use duramen_api::leadership::ElectionPermit;
 use duramen_api::partition::ProduceError;
 use duramen_api::target_confirmations::ConfirmationRequest;
-use duramen_metadata::coverage_point;
-use duramen_metadata::raft_events::RaftEvent;
+use duramen_history::FollowerProgressTracker;
+use duramen_hooks::coverage_point;
+use duramen_hooks::raft_events::RaftEvent;
+use duramen_log::{Entry, EntryPayload, LogView, Placed, ResetTo};
 use duramen_model::{Disposition, Durability, RaftIndex, Term};
 use duramen_observe::{Mail, Wait};
+use duramen_raft::{
+    GroupPolicy, HardState, LogStartAfterSnapshot, PartitionRaft, RaftEntryContent,
+    RaftEntryToAppend, RaftError, RaftStepEffects, Role,
+};
 use duramen_supervision::{ActorEnv, ActorRef, ChildSpec, Receives};
 use proposals::{ProposalBatch, ProposalOutcomes, ProposalQueue};
 use reads::PendingReadQueue;

@@ -1,19 +1,19 @@
 //! The inputs for building a replica, at startup and after each restart.
 
 use super::SharedHeartbeats;
-use crate::actors::groups::Wanted;
-use crate::log::batch::BatchLimits;
+use crate::groups::Wanted;
 use crate::partition::ack_hold::AckHold;
 use crate::partition::gather::GatherOptions;
 use crate::partition::peers::PeerPost;
 use crate::partition::published::{Published, TopicAppendSettings};
 use crate::partition::rollback::RollbackFlag;
-use crate::raft::HeartbeatTiming;
 use duramen_api::live::LiveCluster;
+use duramen_log::batch::BatchLimits;
 use duramen_model::memory::MemoryPool;
 use duramen_model::{Durability, GroupId, NodeId, ReplicaId};
 use duramen_observe::Instruments;
 use duramen_observe::metrics::LogMetrics;
+use duramen_raft::HeartbeatTiming;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 use std::time::Duration;
@@ -57,7 +57,7 @@ impl RaftOptions {
         }
     }
 
-    pub(crate) fn append_settings(&self) -> TopicAppendSettings {
+    pub fn append_settings(&self) -> TopicAppendSettings {
         let Self { entry_bytes_max, payload_bytes_max, durability, .. } = *self;
         TopicAppendSettings { entry_bytes_max, payload_bytes_max, durability }
     }
@@ -81,14 +81,14 @@ pub struct RaftPlan {
     /// partition's group with a higher incarnation was added later, so it must not be removed for being absent from
     /// `wanted`.
     pub planned_incarnation: Arc<AtomicU32>,
-    pub(crate) heartbeats: Arc<SharedHeartbeats>,
-    pub(crate) rollback: Arc<RollbackFlag>,
+    pub heartbeats: Arc<SharedHeartbeats>,
+    pub rollback: Arc<RollbackFlag>,
     /// Lets a backup delay acknowledgements.
-    pub(crate) ack_hold: Arc<AckHold>,
+    pub ack_hold: Arc<AckHold>,
     /// The memory that the producer tables of all replicas on this node share.
-    pub(crate) producer_memory: MemoryPool,
+    pub producer_memory: MemoryPool,
     /// The memory in which a leader caches entries for its followers.
-    pub(crate) cache_memory: MemoryPool,
+    pub cache_memory: MemoryPool,
     /// Sends messages to the replica's peers.
     pub peers: Arc<dyn PeerPost>,
     pub options: RaftOptions,

@@ -1,17 +1,17 @@
 //! Gives the [`GroupPolicy`] its inputs, and carries out its effects.
 
 use super::{RaftActor, RaftPlan};
-use crate::raft::MemberStep::{self, AddLearner, AddVoter, Remove};
-use crate::raft::{
-    GroupEnvironment, GroupPolicy, GroupView, PolicyEffect, ResignReason, Role, TargetMembers,
-    TransferReason,
-};
 use duramen_api::cluster_observer::ClusterObserver;
+use duramen_hooks::coverage_point;
 use duramen_metadata::cluster::NodeState;
 use duramen_metadata::cluster::view::{ClusterSnapshot, NodeSelfReportedHealth};
 use duramen_metadata::cluster::zone_tolerance::VoterChange;
-use duramen_metadata::coverage_point;
 use duramen_model::NodeId;
+use duramen_raft::MemberStep::{self, AddLearner, AddVoter, Remove};
+use duramen_raft::{
+    GroupEnvironment, GroupPolicy, GroupView, PolicyEffect, ResignReason, Role, TargetMembers,
+    TransferReason,
+};
 use slog::{debug, info, warn};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

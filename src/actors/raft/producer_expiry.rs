@@ -1,7 +1,7 @@
 //! Runs the expiry of idempotent producers. Only a replica that remembers many producers has a timer for it.
 
 use super::RaftActor;
-use crate::actors::inspection::ReplicaStateEvent;
+use crate::inspection::ReplicaStateEvent;
 use actix::prelude::*;
 
 impl RaftActor {

@@ -1,10 +1,10 @@
 //! Linearizable reads. Before each read, the leader confirms with a
 //! majority that it still leads. (Ongaro's dissertation, section 6.4.)
 
-use crate::raft::ReadIndexResult;
 use duramen_api::partition::ReadError;
-use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_model::{Offset, RaftIndex};
+use duramen_raft::ReadIndexResult;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::oneshot;

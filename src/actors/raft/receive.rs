@@ -2,9 +2,9 @@
 
 use super::RaftActor;
 use super::full_disk::admit_while_full;
-use crate::log::EntryPayload;
-use crate::log::batch::{self, BatchLimits};
-use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_hooks::injected::{InjectedBug, is_injected};
+use duramen_log::EntryPayload;
+use duramen_log::batch::{self, BatchLimits};
 use duramen_model::{PeerKind, PeerMessage, PeerPayload};
 use slog::warn;
 

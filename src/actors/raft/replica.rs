@@ -2,12 +2,12 @@
 
 use super::{ProposalOutcomes, RaftActor};
 use crate::partition::published::{Phase, ReplicaView};
-use crate::raft::{Membership, PartitionRaft, Role};
 use duramen_api::partition::{LeaderHint, ProduceError, ReplicaProgress, ReplicaRole};
-use duramen_metadata::coverage_point;
-use duramen_metadata::injected::{InjectedBug, is_injected};
-use duramen_metadata::raft_events::RaftEvent;
+use duramen_hooks::coverage_point;
+use duramen_hooks::injected::{InjectedBug, is_injected};
+use duramen_hooks::raft_events::RaftEvent;
 use duramen_model::{GroupId, Offset, ReplicaId, Term};
+use duramen_raft::{Membership, PartitionRaft, Role};
 use slog::{debug, info};
 use std::sync::Arc;
 

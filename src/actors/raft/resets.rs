@@ -3,10 +3,10 @@
 //! A snapshot resets the Raft state machine immediately, whereas the log is reset by the next append. If that append is
 //! rejected because the disk is full, the replica has to continue with its old log.
 
-use crate::log::Placed;
 use crate::partition::sequences::ProducerSequenceTracker;
-use crate::raft::RunLengthEncodedRaftTerms;
+use duramen_log::Placed;
 use duramen_model::RaftIndex;
+use duramen_raft::RunLengthEncodedRaftTerms;
 use std::collections::VecDeque;
 
 #[derive(Debug, Default)]

@@ -2,9 +2,9 @@
 //! any other message loss.
 
 use super::RaftActor;
-use crate::log::producers::snapshot_state;
 use crate::partition::peers::Outgoing;
-use duramen_metadata::coverage_point;
+use duramen_hooks::coverage_point;
+use duramen_log::producers::snapshot_state;
 use duramen_model::{PeerKind, PeerMessage};
 
 impl RaftActor {

@@ -2,12 +2,12 @@
 //! a follower may accept a snapshot only when it has copied them.
 
 use super::RaftActor;
-use crate::actors::log::history::HistoryEvent;
-use crate::history::{ColdFileCopySource, Event};
-use crate::log::cold::ColdList;
-use crate::log::producers::{ProducerTable, read_snapshot_state};
+use crate::log::history::HistoryEvent;
 use bytes::{Buf, BufMut, Bytes};
 use duramen_api::partition::ReplicaProgress;
+use duramen_history::{ColdFileCopySource, Event};
+use duramen_log::cold::ColdList;
+use duramen_log::producers::{ProducerTable, read_snapshot_state};
 use duramen_model::{Offset, PeerMessage, PeerSnapshot};
 use std::sync::Arc;
 
@@ -66,7 +66,7 @@ impl RaftActor {
 
 /// Encodes the payload of a Raft snapshot that has cold files: a format tag, the list of cold files with its length and
 /// checksum, and then `state`, the log's already encoded snapshot state.
-pub(crate) fn encode(list: &ColdList, state: &[u8]) -> Bytes {
+pub fn encode(list: &ColdList, state: &[u8]) -> Bytes {
     let list = list.encode();
     let mut bytes = WITH_COLD_FILES.to_vec();
     bytes.put_u32(list.len() as u32);
@@ -77,7 +77,7 @@ pub(crate) fn encode(list: &ColdList, state: &[u8]) -> Bytes {
 }
 
 /// Decodes the payload of a Raft snapshot that a peer has sent, with or without a list of cold files.
-pub(crate) fn decode(mut state: Bytes) -> Result<SnapshotState, String> {
+pub fn decode(mut state: Bytes) -> Result<SnapshotState, String> {
     let mut list = ColdList::default();
     if state.starts_with(WITH_COLD_FILES) {
         state.advance(WITH_COLD_FILES.len());
@@ -104,7 +104,7 @@ fn take_list(state: &mut Bytes) -> Result<ColdList, &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::producers::snapshot_state;
+    use duramen_log::producers::snapshot_state;
     use duramen_model::Chance;
 
     #[test]

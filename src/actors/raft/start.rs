@@ -3,10 +3,10 @@
 use super::tail::{CacheOrLogEntrySizeLookup, RecentRaftEntryCache};
 use super::writes::BufferedRaftStorageWrites;
 use super::{RaftActor, RaftPlan};
-use crate::raft::{PartitionRaft, RaftConfig, RaftError, RecoveredRaftState, Role};
 use duramen_api::conditions::NodeImpairment;
-use duramen_metadata::raft_events::RaftEvent;
+use duramen_hooks::raft_events::RaftEvent;
 use duramen_model::RaftIndex;
+use duramen_raft::{PartitionRaft, RaftConfig, RaftError, RecoveredRaftState, Role};
 use slog::{Drain, Level, LevelFilter, Logger, o};
 use std::rc::Rc;
 

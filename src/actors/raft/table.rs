@@ -2,7 +2,7 @@
 
 use super::RaftActor;
 use super::messages::{IndexChanged, ProposeIf};
-use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_supervision::receives;
 
 receives!(RaftActor: ProposeIf, IndexChanged);

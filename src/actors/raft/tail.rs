@@ -1,11 +1,11 @@
 //! Caches a replica's newest entries in memory. The leader can thus send them to peers before they are on its own disk,
 //! and does not have to read them back. Older entries are read from the log.
 
-use crate::log::{EntryPayload, LogView};
-use crate::raft::RaftEntrySizeLookup;
 use bytes::Bytes;
+use duramen_log::{EntryPayload, LogView};
 use duramen_model::memory::{MemoryCharge, MemoryPool};
 use duramen_model::{PeerEntry, PeerPayload, RaftIndex, Term};
+use duramen_raft::RaftEntrySizeLookup;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::fmt;

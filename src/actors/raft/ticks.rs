@@ -1,10 +1,10 @@
 //! Drives a replica's Raft ticks. An idle group *quiesces*: its replicas stop ticking until something wakes them.
 
 use super::{RaftActor, RaftOptions, RaftPlan};
-use crate::raft::{PartitionRaft, PolicyEffect, Role};
 use actix::prelude::*;
 use duramen_api::conditions::NodeImpairment;
 use duramen_model::{PeerMessage, RaftIndex, Term};
+use duramen_raft::{PartitionRaft, PolicyEffect, Role};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -2,11 +2,11 @@
 //! and saves the producer table, and accepts transaction markers even when the disk is full.
 
 use super::{AppendRejection, ListProducers, RaftActor};
-use crate::log::producers::ProducerTable;
 use actix::prelude::*;
 use duramen_api::partition::ProduceError;
 use duramen_api::producers::ProducerState;
-use duramen_metadata::coverage_point;
+use duramen_hooks::coverage_point;
+use duramen_log::producers::ProducerTable;
 use duramen_model::{Clock, Disposition, RaftIndex, Timestamp};
 
 impl RaftActor {

@@ -1,9 +1,9 @@
 //! Collects a replica's writes while an append is in flight, so that one flush covers them all. Does no I/O.
 
-use crate::actors::log::SnapshotToInstall;
-use crate::log::Entry;
-use crate::raft::HardState;
+use crate::log::SnapshotToInstall;
+use duramen_log::Entry;
 use duramen_model::RaftIndex;
+use duramen_raft::HardState;
 
 #[derive(Debug, Default)]
 pub struct BufferedRaftStorageWrites {
@@ -74,7 +74,7 @@ impl BufferedRaftStorageWrites {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::EntryPayload;
+    use duramen_log::EntryPayload;
     use duramen_model::Term;
 
     fn entries(term: u64, indexes: std::ops::Range<u64>) -> Vec<Entry> {
@@ -89,7 +89,7 @@ mod tests {
     }
 
     fn vote(term: u64, commit: u64) -> Option<HardState> {
-        let state = HardState::bootstrap(crate::raft::Membership::default());
+        let state = HardState::bootstrap(duramen_raft::Membership::default());
         Some(HardState { term: Term(term), commit: RaftIndex(commit), ..state })
     }
 
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn a_vote_that_follows_a_reset_in_one_append_claims_nothing_new_of_the_old_log() {
-        let start = crate::log::ResetTo {
+        let start = duramen_log::ResetTo {
             index: RaftIndex(90),
             term: Term(3),
             offset: duramen_model::Offset(80),

@@ -4,13 +4,13 @@
 use super::entry_queue::{FrameLimits, TrafficClass};
 use super::link::{DisconnectReason, PeerLink};
 use super::window::{DeliverySample, SendWindow};
-use crate::actors::membership::fallback_addresses;
+use crate::membership::fallback_addresses;
 use duramen_api::addresses::NodeLocation;
 use duramen_client::wire::dial::NodeDialOptions;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::{FrameAckStream, PROTOCOL_MAX, PROTOCOL_MIN, PeerClient};
 use duramen_guards::tls::ExpectedServer;
-use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::time::Duration;

@@ -21,7 +21,7 @@ mod window;
 pub use duramen_api::replicas::PeerMessageInbox;
 pub use outbox::{Outbox, OutboxLimits, OutboxReservation, PeerCounters};
 pub use registry::{PeerEvents, Peers, PeersParts};
-pub(crate) use window::WINDOW_BYTES_MAX;
+pub use window::WINDOW_BYTES_MAX;
 
 use super::groups::{Groups, Undelivered};
 use crate::partition::peers::Outgoing;

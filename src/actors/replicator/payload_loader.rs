@@ -1,8 +1,8 @@
 //! Loads the missing payloads of outgoing Raft messages from the log. The reads run on the blocking pool, so that a
 //! slow read for one Raft group does not delay the heartbeats of the others.
 
-use crate::log::LogView;
 use crate::partition::peers::Outgoing;
+use duramen_log::LogView;
 use duramen_model::{GroupId, PeerEntry, PeerMessage, PeerPayload, with_causes};
 use tokio::task::JoinHandle;
 

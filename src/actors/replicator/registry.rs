@@ -67,7 +67,7 @@ struct ReplicatorHandle {
 
 impl Peers {
     /// Creates a registry whose replicators charge their queued entries to `memory`.
-    pub(crate) fn with_memory(memory: MemoryPool) -> Self {
+    pub fn with_memory(memory: MemoryPool) -> Self {
         Self { memory, ..Self::default() }
     }
 
@@ -126,7 +126,7 @@ impl Peers {
     }
 
     /// Like [`Peers::set`], with a thread for each node. A running replicator stays on its thread.
-    pub(crate) async fn set_on(
+    pub async fn set_on(
         &self,
         threads: &BTreeMap<NodeId, ActorThread>,
         above: &Supervisor,

@@ -7,7 +7,7 @@ use super::entry_route::EntryRoute;
 use super::link::{DisconnectReason, PeerLink};
 use super::pacing::CopyPacing;
 use super::payload_loader::PayloadLoader;
-use crate::actors::yield_to_ready_actors;
+use crate::yield_to_ready_actors;
 use duramen_api::addresses::NodeLocation;
 use duramen_api::cluster_time::REPORT_INTERVAL;
 use duramen_model::GroupId;

@@ -11,7 +11,7 @@ use std::time::Duration;
 const QUEUE_TARGET: Duration = Duration::from_millis(40);
 /// The smallest window, with which a connection starts. It occupies 1 Mbit/s for 33 ms.
 const WINDOW_BYTES_MIN: u64 = 4 << 10;
-pub(crate) const WINDOW_BYTES_MAX: u64 = 16 << 20;
+pub const WINDOW_BYTES_MAX: u64 = 16 << 20;
 /// The largest window that is kept without recent measurements.
 const RESTART_WINDOW_BYTES: u64 = 64 << 10;
 /// A path counts as fast from this window on.

@@ -14,7 +14,7 @@ const MAINTENANCE_MAX: usize = 8;
 
 /// Access to the object store. There is one per node with a store, and it outlives restarts of the tiering actor.
 #[derive(Debug)]
-pub(crate) struct SharedObjectStoreHandle {
+pub struct SharedObjectStoreHandle {
     pub cache: TieredObjectCache,
     pub activities: ActiveStoreRequests,
     /// The tiering actor. It needs the registry of partitions, so this field is set after the partitions are built,

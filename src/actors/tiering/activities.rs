@@ -9,14 +9,14 @@ const SHOWN_MAX: usize = 4;
 
 /// Human-readable descriptions of the object store requests in progress, oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct ActiveStoreRequests {
+pub struct ActiveStoreRequests {
     next_id: AtomicU64,
     descriptions: Mutex<BTreeMap<u64, String>>,
 }
 
 /// A guard that removes a request from the list of active requests when the guard is dropped.
 #[derive(Debug)]
-pub(crate) struct ActiveStoreRequestGuard<'a> {
+pub struct ActiveStoreRequestGuard<'a> {
     activities: &'a ActiveStoreRequests,
     id: u64,
 }

@@ -1,10 +1,10 @@
 //! The node-wide cache of byte ranges (parts) of tiered objects, and the queue of the parts that readers are waiting
 //! for.
 
-use crate::log::cold::{ColdFileBlockIndex, ColdFileBlockRange, ColdFileReader};
 use crate::partition::published::Published;
-use crate::tiering::TieredObject;
 use duramen_api::partition::ReadError;
+use duramen_history::objects::TieredObject;
+use duramen_log::cold::{ColdFileBlockIndex, ColdFileBlockRange, ColdFileReader};
 use duramen_model::memory::{MemoryCharge, MemoryPool};
 use duramen_model::{GroupId, Offset, Timestamp};
 use parking_lot::Mutex;
@@ -33,7 +33,7 @@ const UNUSED_MAX: Duration = Duration::from_secs(60);
 
 /// A range of a tiered object, held in memory.
 #[derive(Debug)]
-pub(crate) struct CachedObjectRange {
+pub struct CachedObjectRange {
     pub index: Arc<ColdFileBlockIndex>,
     pub part: ColdFileBlockRange,
     pub reader: ColdFileReader,
@@ -41,7 +41,7 @@ pub(crate) struct CachedObjectRange {
 
 /// A reader's request to load a range of a tiered object.
 #[derive(Debug, Clone)]
-pub(crate) struct ObjectRangeRequest {
+pub struct ObjectRangeRequest {
     pub group: GroupId,
     pub object: TieredObject,
     pub from: Offset,
@@ -94,7 +94,7 @@ struct ObjectCacheState {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct TieredObjectCache {
+pub struct TieredObjectCache {
     memory: MemoryPool,
     content: Mutex<ObjectCacheState>,
     /// Wakes the tiering actor when a reader has queued a load.

@@ -2,8 +2,8 @@
 
 use super::SharedObjectStoreHandle;
 use super::store_marker::StoreIdProposalLock;
-use crate::actors::handle::PartitionHandle;
-use crate::actors::log::history::RetentionHoldCounter;
+use crate::handle::PartitionHandle;
+use crate::log::history::RetentionHoldCounter;
 use duramen_api::cluster_time::ClusterTime;
 use duramen_api::control::ControlApi;
 use duramen_model::with_causes;
@@ -19,7 +19,7 @@ pub(super) const LONG_REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
-pub(crate) struct TieringActorDeps {
+pub struct TieringActorDeps {
     pub store: Store,
     pub is_directory: bool,
     pub proposed_marker: Arc<StoreIdProposalLock>,

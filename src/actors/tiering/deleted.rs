@@ -1,7 +1,7 @@
 //! Removes the tiered objects of deleted topics. The controller's leader does so a week after first finding them.
 
 use super::context::{LONG_REQUEST_TIMEOUT, REQUEST_TIMEOUT, TieringActorDeps, request};
-use crate::actors::task::TracedTaskStep;
+use crate::task::TracedTaskStep;
 use bytes::Bytes;
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::{Clock, Timestamp, TopicId};

@@ -2,16 +2,16 @@
 
 use super::cache::{CachedObjectRange, ObjectRangeRequest, PART_BYTES};
 use super::context::{REQUEST_TIMEOUT, TieringActorDeps, request};
-use crate::actors::task::TracedTaskStep;
-use crate::history::Event;
-use crate::log::LogError;
-use crate::log::cold::ColdFileBlockIndex;
 use crate::partition::published::Published;
 use crate::partition::tiered::TieredReplica;
-use crate::tiering::{TieredObject, partition_prefix};
+use crate::task::TracedTaskStep;
 use bytes::Bytes;
 use duramen_api::partition::ReadError;
-use duramen_metadata::knob;
+use duramen_history::Event;
+use duramen_history::objects::{TieredObject, partition_prefix};
+use duramen_hooks::knob;
+use duramen_log::LogError;
+use duramen_log::cold::ColdFileBlockIndex;
 use duramen_model::with_causes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;

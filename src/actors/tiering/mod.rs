@@ -1,5 +1,5 @@
 //! The tiering actor. It makes all requests of a node to its object store, on a thread of its own, and exists only on a
-//! node with a store. [`crate::tiering`] decides which requests a replica needs.
+//! node with a store. [`duramen_history::objects`] decides which requests a replica needs.
 //!
 //! Every `CallStore` completes exactly once for its replica: with a response, or with an error if the actor crashes or
 //! its thread is abandoned. The replica's state machine then decides when to retry.
@@ -14,14 +14,14 @@ mod requests;
 mod store_marker;
 mod store_token;
 
-pub(crate) use access::SharedObjectStoreHandle;
-pub(crate) use context::TieringActorDeps;
-pub(crate) use store_token::StoreTokenFile;
+pub use access::SharedObjectStoreHandle;
+pub use context::TieringActorDeps;
+pub use store_token::StoreTokenFile;
 
 use super::task::{self, TracedTaskStep, with_recorder};
-use crate::history::tiering::{ObjectStoreRequest, ObjectStoreResponse};
 use crate::partition::published::Published;
 use actix::prelude::*;
+use duramen_history::tiering::{ObjectStoreRequest, ObjectStoreResponse};
 use duramen_observe::Mail;
 use duramen_supervision::{ActorEnv, Admission, ChildSpec, Reply, receives};
 use std::fmt;
@@ -40,7 +40,7 @@ const REQUESTS_MAX: usize = 1 << 16;
 const UPLOADS_MAX: usize = 2;
 
 /// Returns the tiering actor's restart policy, which always restarts it. Replicas retry the requests that were lost.
-pub(crate) fn spec(shutdown_grace: Duration) -> ChildSpec {
+pub fn spec(shutdown_grace: Duration) -> ChildSpec {
     ChildSpec {
         admission: Admission { messages_max: REQUESTS_MAX, bytes_max: usize::MAX },
         mailbox_len_max: REQUESTS_MAX,
@@ -72,7 +72,7 @@ impl fmt::Debug for CallStore {
     }
 }
 
-pub(crate) struct TieringActor {
+pub struct TieringActor {
     env: ActorEnv<Self>,
     state: Rc<TieringActorState>,
 }

@@ -1,17 +1,17 @@
 //! Executes the object store requests of this node's tiered replicas.
 
 use super::context::{LONG_REQUEST_TIMEOUT, REQUEST_TIMEOUT, TieringActorDeps, request};
-use crate::actors::task::blocking;
-use crate::history::tiering::{ObjectStoreRequest, ObjectStoreResponse};
 use crate::partition::published::Published;
 use crate::partition::tiered::TieredReplica;
-use crate::tiering::{
-    PartitionObjectListing, TieredObject, conflict_name, list_again, partition_prefix, start_name,
-};
+use crate::task::blocking;
 use bytes::Bytes;
 use duramen_api::confirmed_catalogue::{CONFIRM_TIMEOUT, ConfirmedCatalogue};
 use duramen_api::partition::PartitionApi;
-use duramen_metadata::coverage_point;
+use duramen_history::objects::{
+    PartitionObjectListing, TieredObject, conflict_name, list_again, partition_prefix, start_name,
+};
+use duramen_history::tiering::{ObjectStoreRequest, ObjectStoreResponse};
+use duramen_hooks::coverage_point;
 use duramen_model::{Clock, Offset, with_causes};
 use std::ops::Range;
 use std::sync::Arc;

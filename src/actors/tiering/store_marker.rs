@@ -4,13 +4,13 @@
 //! The marker is uploaded before its id is added to the catalogue, so a store without that marker is the wrong store.
 
 use super::context::{LONG_REQUEST_TIMEOUT, REQUEST_TIMEOUT, TieringActorDeps, request};
-use crate::history::tiering::ReplicaTieringState;
-use crate::tiering::{ObjectStoreIdentityMarker, PartitionObjectListing, list_objects};
 use bytes::Bytes;
 use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_api::control::until_catalogue;
 use duramen_api::partition::PartitionState;
 use duramen_guards::RetryPolicy;
+use duramen_history::objects::{ObjectStoreIdentityMarker, PartitionObjectListing, list_objects};
+use duramen_history::tiering::ReplicaTieringState;
 use duramen_metadata::cluster::Command;
 use duramen_model::with_causes;
 use duramen_model::{NodeId, is_majority};
@@ -25,7 +25,7 @@ const RETRIES: RetryPolicy = RetryPolicy::doubling(POLL_INTERVAL, Duration::from
 
 /// The id that this node proposes for the store's marker. The lock is held while the proposal is in progress.
 #[derive(Debug)]
-pub(crate) struct StoreIdProposalLock(tokio::sync::Mutex<String>);
+pub struct StoreIdProposalLock(tokio::sync::Mutex<String>);
 
 impl Default for StoreIdProposalLock {
     fn default() -> Self {

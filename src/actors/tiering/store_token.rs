@@ -3,10 +3,10 @@
 //! Each node renews a [`DirectoryToken`] in the store, at its start and at intervals.
 
 use super::context::{REQUEST_TIMEOUT, TieringActorDeps, request};
-use crate::actors::task::blocking;
-use crate::log::disk::Disk;
-use crate::log::token_file::TokenFile;
-use duramen_metadata::cluster::DirectoryToken;
+use crate::task::blocking;
+use duramen_log::disk::Disk;
+use duramen_log::token_file::TokenFile;
+use duramen_model::DirectoryToken;
 use duramen_model::with_causes;
 use slog::warn;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ const RENEWAL_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
 /// The token in this node's data directory.
 #[derive(Debug)]
-pub(crate) struct StoreTokenFile {
+pub struct StoreTokenFile {
     file: TokenFile,
     /// The token once it is loaded, and the time of its last renewal. The lock keeps checks out of a renewal.
     state: tokio::sync::RwLock<Option<(DirectoryToken, Instant)>>,

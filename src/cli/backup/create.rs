@@ -4,14 +4,15 @@ use super::report::{BackupCreateReport, BackupDeleteReport, BackupSummary, age_m
 use super::{BackupLocationArgs, delete, failure, parse_interval, with_progress};
 use crate::cli::store_flags::note;
 use clap::{Args, value_parser};
-use duramen::backup::kafka::{self, KafkaBackupOptions, KafkaSecurityConfig, TopicSelection};
-use duramen::backup::{
-    self, BackupError, BackupRunOptions, ClusterBackupOptions, Manifest, ProgressReporter, ReadBack,
+use duramen_backup::kafka::{self, KafkaBackupOptions, KafkaSecurityConfig, TopicSelection};
+use duramen_backup::{
+    self as backup, BackupError, BackupRunOptions, ClusterBackupOptions, Manifest,
+    ProgressReporter, ReadBack,
 };
-use duramen::log::batch::BatchLimits;
 use duramen_client::wire::notes::two_replicas_warning;
 use duramen_commands::support::path;
 use duramen_commands::{ClusterAddress, Failure, FailureClass};
+use duramen_log::batch::BatchLimits;
 use duramen_model::format_duration;
 use duramen_model::{Clock, SystemClock};
 use duramen_ops::settings::ByteSize;

@@ -1,8 +1,8 @@
 //! Maps backup errors to exit codes and advice.
 
 use super::report::BackupCheckResult;
-use duramen::backup::BackupError;
-use duramen::backup::kafka::KafkaFault;
+use duramen_backup::BackupError;
+use duramen_backup::kafka::KafkaFault;
 use duramen_commands::{Failure, FailureClass};
 use duramen_store::{REISSUE_ADVICE, StoreError};
 

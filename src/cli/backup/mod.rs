@@ -6,7 +6,7 @@ pub(super) mod report;
 
 use super::store_flags::{ObjectStoreFlags, note};
 use clap::{ArgGroup, Args, Subcommand, value_parser};
-use duramen::backup::{self, BackupError, LEASE, ProgressReporter, VerifyDepth};
+use duramen_backup::{self as backup, BackupError, LEASE, ProgressReporter, VerifyDepth};
 use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::support::shape::OutputFormatArgs;
 use duramen_commands::{Failure, block_on};

@@ -1,6 +1,6 @@
 //! The output of the backup commands, as JSON and as human-readable text.
 
-use duramen::backup::Manifest;
+use duramen_backup::Manifest;
 use duramen_commands::support::table::align;
 use duramen_model::escape::one_line;
 use duramen_model::{Clock, SystemClock, TopicName, format_duration, format_size};

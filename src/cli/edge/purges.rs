@@ -3,7 +3,6 @@
 
 use bytes::Bytes;
 use clap::Args;
-use duramen::log::batch::{BatchBuilder, BatchLimits, records};
 use duramen_client::wire::pb::duramen::v1::{CreateTopicRequest, TopicSettings};
 use duramen_client::{
     ClusterChunks, ClusterClient, Consistency, FetchOptions, Partitioning, Position,
@@ -12,6 +11,7 @@ use duramen_client::{
 use duramen_commands::support::stdout;
 use duramen_commands::{ClusterAddress, Failure, FailureClass};
 use duramen_edge::EdgeCache;
+use duramen_log::batch::{BatchBuilder, BatchLimits, records};
 use duramen_model::{Clock, Offset, Record, SystemClock, TopicName};
 use http::Uri;
 use slog::{Logger, info, warn};

@@ -5,11 +5,11 @@ use super::{RestoreArgs, lowered_text, notes, print_json};
 use crate::cli::backup::failure::backup_failure;
 use crate::cli::backup::with_progress;
 use crate::cli::store_flags::note;
-use duramen::backup::kafka::KafkaBackupKind;
-use duramen::backup::{
+use duramen_api::schemas;
+use duramen_backup::kafka::KafkaBackupKind;
+use duramen_backup::{
     ClusterRestoreOptions, Manifest, ProgressReporter, RestoredTopic, restore_into_cluster,
 };
-use duramen_api::schemas;
 use duramen_commands::support::stdout;
 use duramen_commands::{Failure, FailureClass};
 use duramen_metadata::cluster::UNLIMITED;

@@ -12,11 +12,11 @@ pub use recover::{RecoverArgs, run_recover};
 use super::backup::failure::backup_failure;
 use super::store_flags::ObjectStoreFlags;
 use clap::ArgGroup;
-use duramen::backup::restore::{
+use duramen_backup::restore::{
     LoweredPosition, OFFSET_GAP_MAX, OffsetGap, OnProgress, RestoreError, RestoreScope, Restored,
     RestoredAccess, check_target, end_access_control, end_retention, restore,
 };
-use duramen::backup::{self, BackupError, Manifest, other_clusters};
+use duramen_backup::{self as backup, BackupError, Manifest, other_clusters};
 use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::support::{path, stdout};
 use duramen_commands::{ClusterAddress, Failure, FailureClass, block_on};

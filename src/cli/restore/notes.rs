@@ -3,8 +3,8 @@
 
 use crate::cli::backup::failure::backup_failure;
 use crate::cli::store_flags::note;
-use duramen::backup::kafka::{KafkaBackupKind, SCHEMAS_TOPIC};
-use duramen::backup::{self, Manifest};
+use duramen_backup::kafka::{KafkaBackupKind, SCHEMAS_TOPIC};
+use duramen_backup::{self as backup, Manifest};
 use duramen_client::wire::notes::two_replicas_warning;
 use duramen_commands::{Failure, FailureClass};
 use duramen_model::{AUDIT_TOPIC, Timestamp, TopicName};

@@ -2,8 +2,8 @@
 
 use super::{lowered_text, note_access, outcome_text, print_json, restore_failure, run_blocking};
 use crate::cli::store_flags::ObjectStoreFlags;
-use duramen::backup::restore::OffsetGap;
-use duramen::backup::restore::{Findings, FoundPartition, Survivor, check_target};
+use duramen_backup::restore::OffsetGap;
+use duramen_backup::restore::{Findings, FoundPartition, Survivor, check_target};
 use duramen_commands::support::consent::UserConfirmation;
 use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::support::{path, stdout, table};

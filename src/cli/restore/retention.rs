@@ -1,7 +1,7 @@
 //! Finds the topics from which retention will delete records soon after the restore.
 
 use crate::cli::store_flags::note;
-use duramen::backup::{Manifest, Partition};
+use duramen_backup::{Manifest, Partition};
 use duramen_commands::{Failure, FailureClass};
 use duramen_model::Timestamp;
 use duramen_model::{TopicName, format_size};

@@ -5,12 +5,13 @@ use crate::cli::backup::failure::{backup_failure, failure_with_context};
 use crate::cli::backup::report::{age_ms, format_lag};
 use crate::cli::backup::with_progress;
 use crate::cli::store_flags::note;
-use duramen::backup::restore::Standby;
-use duramen::backup::{
-    self, BackupError, LatestBackupDownloader, Manifest, ProgressReporter, serve_metrics,
+use duramen_backup::restore::Standby;
+use duramen_backup::{
+    self as backup, BackupError, LatestBackupDownloader, Manifest, ProgressReporter,
 };
 use duramen_commands::support::stdout;
 use duramen_commands::{Failure, FailureClass};
+use duramen_frontends::http::serve_metrics;
 use duramen_guards::Backoff;
 use duramen_model::{Timestamp, format_size};
 use duramen_ops::signals::wait_for_stop_signal;
@@ -84,7 +85,7 @@ pub(super) async fn follow(
             Failure::new(FailureClass::Unavailable, format!("cannot listen on {address}"))
                 .cause(error.to_string())
         };
-        let bound = duramen_frontends::net::listener::listen(address).map_err(listen_failure)?;
+        let bound = duramen_net::listener::listen(address).map_err(listen_failure)?;
         bound.set_nonblocking(true).map_err(listen_failure)?;
         let listener = socket.insert(TcpListener::from_std(bound).map_err(listen_failure)?);
         note(&format!(

@@ -1,11 +1,11 @@
 //! Handles cold files for `duramen segment dump` and `duramen segment verify`.
 
 use super::{file_name, push_records_json, push_records_text, unreadable};
-use duramen::log::batch;
-use duramen::log::cold::{ColdFile, ColdFileReader, ColdList};
-use duramen::log::disk::RealDisk;
-use duramen::log::{LogError, ReadMode, ReadOutcome};
 use duramen_commands::Failure;
+use duramen_log::batch;
+use duramen_log::cold::{ColdFile, ColdFileReader, ColdList};
+use duramen_log::disk::RealDisk;
+use duramen_log::{LogError, ReadMode, ReadOutcome};
 use duramen_model::{Offset, with_causes};
 use serde_json::json;
 use std::path::{Path, PathBuf};

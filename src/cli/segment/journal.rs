@@ -1,9 +1,9 @@
 //! The part of `duramen segment verify` that checks the journal of a data directory.
 
-use duramen::log::disk::RealDisk;
-use duramen::log::journal::JournalFiles;
 use duramen_commands::support::stdout;
 use duramen_commands::{Failure, FailureClass};
+use duramen_log::disk::RealDisk;
+use duramen_log::journal::JournalFiles;
 use duramen_model::with_causes;
 use serde_json::json;
 use std::path::Path;

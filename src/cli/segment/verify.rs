@@ -1,14 +1,14 @@
 //! `duramen segment verify`: checks a store file, a cold file, a log, or all logs of a data directory.
 
 use super::{cold, file_name, unreadable};
-use duramen::log::disk::RealDisk;
-use duramen::log::inspect::{self, StoreReport, Tail};
-use duramen::log::{LogError, producers};
 use duramen::node::offline::{
     CONTROLLER, PARTITIONS, check_vote, check_vote_exists, expected_logs,
 };
 use duramen_commands::support::stdout;
 use duramen_commands::{Failure, FailureClass};
+use duramen_log::disk::RealDisk;
+use duramen_log::inspect::{self, StoreReport, Tail};
+use duramen_log::{LogError, producers};
 use duramen_model::{RaftIndex, with_causes};
 use serde_json::json;
 use std::io::ErrorKind;

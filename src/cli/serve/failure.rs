@@ -1,8 +1,8 @@
 //! Maps a node's startup errors to exit codes and advice.
 
-use duramen::log::LogError;
 use duramen::node::NodeError;
 use duramen_commands::support::exit::{Failure, FailureClass, causes};
+use duramen_log::LogError;
 use std::io;
 
 pub fn not_started(error: NodeError) -> Failure {

@@ -9,8 +9,6 @@ mod reactions;
 
 use super::explainer::NodeDiagnosticsCollector;
 use crate::metrics::NodeMetrics;
-use crate::replicas::partition::RunningReplica;
-use crate::tree::task;
 use duramen_api::control::ControlApi;
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::{Clock, RaftIndex, ReplicaId};
@@ -22,6 +20,8 @@ use duramen_observe::alerts::{
 };
 use duramen_observe::problem::{Problem, ProblemSubject, Reason};
 use duramen_ops::settings::AlertSettings;
+use duramen_runtime::replicas::partition::RunningReplica;
+use duramen_runtime::tree::task;
 use duramen_supervision::Supervisor;
 use reactions::{AutomaticAlertAction, ThrottleClientReaction, UnhealthyNodeLabeler};
 use slog::{Logger, info, warn};

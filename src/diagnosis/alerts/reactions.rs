@@ -1,13 +1,13 @@
 //! A node's automatic reactions to its alerts.
 
-use crate::integrity::IntegrityChecker;
 use duramen_api::control::ControlApi;
-use duramen_frontends::net::quota::ClientQuotaEnforcer;
 use duramen_metadata::cluster::{
     Command, DAMAGED_LABEL, LABELS_MAX, NodeReport, NodeState, PROTOCOL_MIN, SLOW_DISK_LABEL,
 };
 use duramen_model::Clock;
+use duramen_net::quota::ClientQuotaEnforcer;
 use duramen_observe::alerts::{Alert, Cause};
+use duramen_runtime::integrity::IntegrityChecker;
 use futures_util::FutureExt;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
 //! Keeps the error of a wrong clock across restarts, in the file `CLOCK`. After a restart of all nodes, a right and a
 //! wrong clock could otherwise not agree on the time while the third node is down.
 
-use crate::log::stable;
-use crate::replicas::partition::SharedReplicaDeps;
-use crate::tree::task;
+use duramen_log::stable;
 use duramen_model::with_causes;
+use duramen_runtime::replicas::partition::SharedReplicaDeps;
+use duramen_runtime::tree::task;
 use slog::{Logger, warn};
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,8 +2,8 @@
 
 use super::copy_rate::SizeSamples;
 use super::lag::LogEndSamples;
-use crate::actors::handle::PartitionHandle;
-use crate::partition::published::Phase;
+use duramen_actors::handle::PartitionHandle;
+use duramen_actors::partition::published::Phase;
 use duramen_api::compaction::CompactionState;
 use duramen_api::conditions::NodeSelfReportedHealth;
 use duramen_api::partition::{PartitionState, ReplicaRole};

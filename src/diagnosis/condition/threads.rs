@@ -1,8 +1,8 @@
 //! Probes the shard threads, so that requests stop waiting for one that hangs. The whole node depends on thread 0 and on
 //! those of the replicators. If one of them hangs, the others keep sending heartbeats, so Raft would keep the leaders.
 
-use crate::replicas::shards::NodeShardThreads;
 use duramen_ops::settings::Settings;
+use duramen_runtime::replicas::shards::NodeShardThreads;
 use duramen_supervision::ShardProbe;
 use std::collections::BTreeMap;
 use std::time::Duration;

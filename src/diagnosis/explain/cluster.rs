@@ -5,7 +5,7 @@ use super::{
     Explanation, JobResultWriteFailure, NodeDiagnosticSnapshot, PortConnectionUsage, Reason,
     RemotePartitionInfo,
 };
-use crate::partition::group_problem::no_majority_advice;
+use duramen_actors::partition::group_problem::no_majority_advice;
 use duramen_api::control::Joining;
 use duramen_api::presence::Duplicate;
 use duramen_observe::alerts::kinds::NO_MAJORITY;

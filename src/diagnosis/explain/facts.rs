@@ -4,11 +4,11 @@ use super::{
     DamagedReplicaInfo, JobResultWriteFailure, PartitionFacts, StuckTransactionMarker,
     TransactionNames,
 };
-use crate::log::journal::JournalStatus;
 use duramen_api::cluster_time::WrongClock;
 use duramen_api::control::Joining;
 use duramen_api::observe::ShardsReport;
 use duramen_api::presence::Duplicate;
+use duramen_log::journal::JournalStatus;
 use duramen_model::{NodeId, Timestamp};
 use duramen_observe::{ClientInvalidRequestStats, Reading};
 use duramen_supervision::TreeStatus;
@@ -36,7 +36,7 @@ pub struct NodeDiagnosticSnapshot {
     pub shards: ShardsReport,
     pub journal: JournalStatus,
     /// The slowest flush of the last minute, if any was slow.
-    pub slowest_flush: Option<crate::actors::log::SlowFlush>,
+    pub slowest_flush: Option<duramen_actors::log::SlowFlush>,
     pub early_warning_inputs: super::EarlyWarningInputs,
     /// Clients that sent invalid requests.
     pub invalid_requests: Vec<ClientInvalidRequestStats>,
@@ -87,7 +87,7 @@ pub struct ClusterStateSeenByNode {
     /// The replicas on this node that are damaged.
     pub damage: Vec<DamagedReplicaInfo>,
     /// The replicas that exceed their size limit, by partition name.
-    pub oversized_replicas: BTreeMap<String, crate::actors::log::OversizedReplicaReport>,
+    pub oversized_replicas: BTreeMap<String, duramen_actors::log::OversizedReplicaReport>,
     /// The out-of-service partitions that prevent a journal file from being erased.
     pub journal_holders: Vec<String>,
 }

@@ -2,7 +2,7 @@
 
 use super::wording::{format_waiting_count, plural};
 use super::{Explanation, GroupFacts, NodeDiagnosticSnapshot, PartitionFacts, Reason, SLOW_FLUSH};
-use crate::partition::published::GrowingBacklog;
+use duramen_actors::partition::published::GrowingBacklog;
 use duramen_api::partition::{ReplicaProgress, ReplicaRole};
 use duramen_model::{format_duration, format_size};
 use duramen_observe::Wait;

@@ -4,7 +4,7 @@
 use super::rules::LISTED_PER_KIND_MAX;
 use super::wording::plural;
 use super::{Explanation, NodeDiagnosticSnapshot, Reason};
-use crate::log::journal::JournalTrouble;
+use duramen_log::journal::JournalTrouble;
 
 /// Returns the path of the journal's actor.
 pub(super) fn path(facts: &NodeDiagnosticSnapshot) -> String {

@@ -26,15 +26,15 @@ mod tiering;
 mod transactions;
 mod wording;
 
-pub use crate::hosting::queues::failures::JobResultWriteFailure;
-pub use crate::integrity::DamagedReplicaInfo;
-pub use crate::partition::facts::{
+pub use duramen_actors::partition::facts::{
     CLIENT_STUCK, GroupFacts, OverloadFacts, PartitionFacts, SLOW_FLUSH,
 };
-pub use crate::partition::group_problem::group_problem;
-pub use crate::security::certificates::CERTIFICATE_WARNING_PERIOD;
-pub use crate::transactions::metrics::{StuckTransactionMarker, TransactionNames};
+pub use duramen_actors::partition::group_problem::group_problem;
 pub use duramen_api::observe::{Explanation, Reason, Subject};
+pub use duramen_runtime::hosting::queues::failures::JobResultWriteFailure;
+pub use duramen_runtime::integrity::DamagedReplicaInfo;
+pub use duramen_runtime::security::certificates::CERTIFICATE_WARNING_PERIOD;
+pub use duramen_runtime::transactions::metrics::{StuckTransactionMarker, TransactionNames};
 pub use early_warnings::EarlyWarningInputs;
 pub use facts::{
     ClusterStateSeenByNode, NodeDiagnosticSnapshot, PortConnectionUsage, RemotePartitionInfo,

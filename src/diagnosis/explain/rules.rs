@@ -9,7 +9,7 @@ use super::wording::plural;
 use super::{
     Explanation, NodeDiagnosticSnapshot, Reason, Subject, damage, early_warnings, journal, memory,
 };
-use crate::actors::log::{SlowFlush, Work};
+use duramen_actors::log::{SlowFlush, Work};
 use duramen_model::format_duration;
 use duramen_observe::ClientInvalidRequestStats;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,7 @@
 //! Explains a missing key index, which makes reads of a table topic slow and causes conditional writes to be rejected.
 
 use super::{Explanation, PartitionFacts, Reason};
-use crate::partition::table::IndexState;
+use duramen_actors::partition::table::IndexState;
 
 const BEHAVIOUR_WITHOUT_INDEX: &str = "appends continue; reads by key search the records, and conditional \
      writes are rejected while this replica leads";

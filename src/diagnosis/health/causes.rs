@@ -2,7 +2,7 @@
 
 use crate::diagnosis::condition::lag::LAG_MAX;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::cluster::join_names;
+use duramen_cluster::view::join_names;
 use duramen_model::NodeId;
 use duramen_observe::problem::{Problem, ProblemSubject, Reason};
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,18 +4,18 @@
 mod causes;
 mod shared_settings;
 
-use crate::integrity::IntegrityChecker;
-use crate::log::SpaceAccount;
-use crate::replicas::group_health::RaftGroupHealth;
-use crate::replicas::{LocalReplicaRegistry, problems};
 use duramen_client::wire::notes::CONTROLLER_REPLICA;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::cluster::health::HealthApi;
+use duramen_cluster::view::health::HealthApi;
+use duramen_log::SpaceAccount;
 use duramen_metadata::cluster::Catalogue;
 use duramen_metadata::cluster::view::ClusterSnapshot;
 use duramen_model::{GroupId, NodeId};
 use duramen_observe::problem::{Problem, ProblemSubject, Reason};
 use duramen_ops::settings::Settings;
+use duramen_runtime::integrity::IntegrityChecker;
+use duramen_runtime::replicas::group_health::RaftGroupHealth;
+use duramen_runtime::replicas::{LocalReplicaRegistry, problems};
 use duramen_supervision::{State, TreeHandle};
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;

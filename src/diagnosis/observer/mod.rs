@@ -9,8 +9,8 @@ pub use duramen_api::observe::{
     PartReport, TreeReport, WaitReasonExplainer,
 };
 
-use crate::actors::plugins::Plugins;
 use arc_swap::ArcSwap;
+use duramen_actors::plugins::Plugins;
 use duramen_api::observe::{Explanation, ShardsReport, Subject, Usage};
 use duramen_api::plugins::PluginsApi;
 use duramen_model::Clock;

@@ -3,10 +3,10 @@
 use super::list::names;
 use super::{ColdFile, ColdFileReader, ColdFileStore, ColdList};
 use super::{SYNC_BYTES, corrupt, read_failed, remove, write_error};
-use crate::log::disk::DiskFile;
-use crate::log::{LogError, ReadMode};
+use crate::disk::DiskFile;
+use crate::{LogError, ReadMode};
 use bytes::Bytes;
-use duramen_metadata::coverage_point;
+use duramen_hooks::coverage_point;
 use std::path::PathBuf;
 use std::sync::Arc;
 

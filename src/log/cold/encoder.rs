@@ -3,9 +3,9 @@
 use super::file::{ColdFile, ColdFileLayout, HEADER_BYTES, NUMBER_MAX};
 use super::table::{self, ColdFileBlockMetadata};
 use super::writer::BLOCK_BYTES;
-use crate::log::LogError;
-use crate::log::batch::{BatchHeader, Marker};
-use duramen_metadata::knob;
+use crate::LogError;
+use crate::batch::{BatchHeader, Marker};
+use duramen_hooks::knob;
 use duramen_model::{Offset, Term, Timestamp};
 
 /// Encodes stored batches, in the order of their offsets, into a cold file. The header at the start of the file and the
@@ -25,8 +25,7 @@ pub struct ColdFileEncoder {
 
 impl ColdFileEncoder {
     /// The marker that [`ColdFileEncoder::push_end_marker`] writes.
-    pub(crate) const END_MARKER: Marker =
-        Marker { producer_id: 0, epoch: 0, number: 1, is_commit: true };
+    pub const END_MARKER: Marker = Marker { producer_id: 0, epoch: 0, number: 1, is_commit: true };
 
     /// Starts a file that covers the offsets from `base` on, with room for `capacity_bytes`.
     pub fn new(base: Offset, capacity_bytes: usize) -> Self {
@@ -88,7 +87,7 @@ impl ColdFileEncoder {
     ///
     /// `term` must be at least the leader epoch of all earlier batches. Clients compare positions by epoch first, and
     /// do not commit one that seems to go back.
-    pub(crate) fn push_end_marker(
+    pub fn push_end_marker(
         &mut self,
         end: Offset,
         term: Term,

@@ -1,9 +1,9 @@
 //! The list of a replica's cold files, and its encoding in the file named `cold`.
 
 use super::file::{ColdFile, HEADER_BYTES, NUMBER_MAX};
-use crate::log::commit_log::write_failed;
-use crate::log::disk::Disk;
-use crate::log::{LogError, stable};
+use crate::commit_log::write_failed;
+use crate::disk::Disk;
+use crate::{LogError, stable};
 use bytes::{Buf, BufMut};
 use duramen_model::{Offset, Timestamp};
 use std::path::Path;
@@ -11,7 +11,7 @@ use std::time::Duration;
 
 pub(super) const NAME: &str = "cold";
 /// The name of the file in which a Raft snapshot's list of cold files waits until the log is reset to that snapshot.
-pub(in crate::log) const PENDING_LIST_NAME: &str = "cold.ahead";
+pub(crate) const PENDING_LIST_NAME: &str = "cold.ahead";
 const MAGIC: [u8; 4] = *b"DCLS";
 const VERSION: u32 = 1;
 /// The maximum length of `tombstone_times`.
@@ -36,10 +36,10 @@ pub struct ColdList {
     /// The time at which a compaction run last changed the list.
     pub compacted_at: Option<Timestamp>,
     /// Tombstones below this offset have expired. An expired tombstone is still kept if it is the last record.
-    pub(in crate::log) expired_before: Offset,
+    pub(crate) expired_before: Offset,
     /// The times from which the retention of unexpired tombstones counts. A pair `(offset, time)` means that compaction
     /// had processed all tombstones below `offset` by `time`. The pairs are sorted by offset.
-    pub(in crate::log) tombstone_times: Vec<(Offset, Timestamp)>,
+    pub(crate) tombstone_times: Vec<(Offset, Timestamp)>,
 }
 
 impl ColdList {
@@ -144,7 +144,7 @@ impl ColdList {
 
     /// Advances the start offset to `offset`, and drops the files that lie entirely below it from the list. The end
     /// offset also advances if it is below `offset`.
-    pub(crate) fn remove_before(&mut self, offset: Offset) {
+    pub fn remove_before(&mut self, offset: Offset) {
         self.start = self.start.max(offset);
         self.end = self.end.max(offset);
         self.compacted = self.compacted.max(offset);
@@ -154,7 +154,7 @@ impl ColdList {
 
     /// Records that compaction has reached `offset`. If `tombstones_at` is given, the retention of the newly compacted
     /// tombstones counts from that time.
-    pub(in crate::log) fn compact_to(&mut self, offset: Offset, tombstones_at: Option<Timestamp>) {
+    pub(crate) fn compact_to(&mut self, offset: Offset, tombstones_at: Option<Timestamp>) {
         if offset <= self.compacted {
             return;
         }
@@ -171,34 +171,34 @@ impl ColdList {
     }
 
     /// Returns the offset below which tombstones may be removed, because they have been kept for at least `retention`.
-    pub(in crate::log) fn expiring(&self, retention: Duration, now: Timestamp) -> Offset {
+    pub(crate) fn expiring(&self, retention: Duration, now: Timestamp) -> Offset {
         let old = self.tombstone_times.iter().take_while(|(_, at)| is_older(*at, retention, now));
         old.last().map_or(self.expired_before, |(offset, _)| *offset)
     }
 
     /// Returns the offset below which this replica no longer needs any replica to keep tombstones. This replica removed
     /// the records that those tombstones delete at least `retention` ago.
-    pub(crate) fn tombstones_due_before(&self, retention: Duration, now: Timestamp) -> Offset {
+    pub fn tombstones_due_before(&self, retention: Duration, now: Timestamp) -> Offset {
         let is_all = self.tombstone_times.iter().all(|(_, at)| is_older(*at, retention, now));
         if is_all { self.compacted } else { self.expiring(retention, now) }
     }
 
     /// Returns the offset in the oldest entry of `tombstone_times` if its tombstones have been kept for `retention`,
     /// and are therefore due to expire.
-    pub(crate) fn oldest_due(&self, retention: Duration, now: Timestamp) -> Option<Offset> {
+    pub fn oldest_due(&self, retention: Duration, now: Timestamp) -> Option<Offset> {
         let (offset, at) = self.tombstone_times.first()?;
         is_older(*at, retention, now).then_some(*offset)
     }
 
     /// Returns a copy of this list for a replica that adopts it at `now`. The retention of tombstones restarts at
     /// `now`, because the adopting replica may have served the deleted keys until then.
-    pub(crate) fn adopted_at(&self, now: Timestamp) -> Self {
+    pub fn adopted_at(&self, now: Timestamp) -> Self {
         let times = self.tombstone_times.iter().map(|(offset, at)| (*offset, now.max(*at)));
         Self { tombstone_times: times.collect(), ..self.clone() }
     }
 
     /// Records that the tombstones below `offset` were removed.
-    pub(in crate::log) fn expire_before(&mut self, offset: Offset) {
+    pub(crate) fn expire_before(&mut self, offset: Offset) {
         self.expired_before = self.expired_before.max(offset);
         self.tombstone_times.retain(|(below, _)| *below > offset);
     }
@@ -210,16 +210,13 @@ impl ColdList {
 }
 
 /// True when at least `age` has passed since `at`.
-pub(crate) fn is_older(at: Timestamp, age: Duration, now: Timestamp) -> bool {
+pub fn is_older(at: Timestamp, age: Duration, now: Timestamp) -> bool {
     i128::from(now.0) - i128::from(at.0) >= age.as_millis() as i128
 }
 
 /// Makes the cold file list of a Raft snapshot the current list, as part of resetting the log. Does nothing if no such
 /// list is waiting. The list's file is only renamed, so the caller must sync the directory.
-pub(in crate::log) fn install_snapshot_list(
-    disk: &dyn Disk,
-    directory: &Path,
-) -> Result<(), LogError> {
+pub(crate) fn install_snapshot_list(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
     let ahead = directory.join(PENDING_LIST_NAME);
     match disk.exists(&ahead) {
         Ok(true) => disk.rename(&ahead, &directory.join(NAME)),

@@ -27,7 +27,7 @@ pub use reader::ColdFileReader;
 pub use store::{Change, ColdFileStore};
 pub use view::{ColdView, first_since};
 
-pub(crate) use list::is_older;
+pub use list::is_older;
 pub(super) use list::{PENDING_LIST_NAME, install_snapshot_list};
 pub(super) use writer::{ColdFileWriter, ColdWriterLimits, FinishedColdFile};
 

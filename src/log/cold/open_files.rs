@@ -2,8 +2,8 @@
 //! descriptors and the memory for block tables, however many partitions there are.
 
 use super::{ColdFile, ColdFileReader};
-use crate::log::LogError;
-use crate::log::disk::{Disk, FileSlot, OpenFileQueue};
+use crate::LogError;
+use crate::disk::{Disk, FileSlot, OpenFileQueue};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

@@ -4,7 +4,7 @@
 use super::file::{ColdFile, ColdFileLayout, HEADER_BYTES};
 use super::table::{self, ColdFileBlockMetadata, ENTRY_BYTES};
 use super::{ColdFileReader, corrupt};
-use crate::log::LogError;
+use crate::LogError;
 use bytes::Bytes;
 use duramen_model::{Offset, Timestamp};
 use std::ops::Range;

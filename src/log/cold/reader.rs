@@ -4,10 +4,10 @@ use super::file::{ColdFile, ColdFileLayout, HEADER_BYTES, VERSION};
 use super::rows::{self, FixedLengthRowLayout};
 use super::table::{self, ColdFileBlockMetadata, ENTRY_BYTES};
 use super::{corrupt, read_failed};
-use crate::log::batch::{self, BatchHeader};
-use crate::log::buffer::PooledReadBuffer;
-use crate::log::disk::{Disk, DiskFile};
-use crate::log::{Chunk, LogError, ReadMode, ReadOutcome};
+use crate::batch::{self, BatchHeader};
+use crate::buffer::PooledReadBuffer;
+use crate::disk::{Disk, DiskFile};
+use crate::{Chunk, LogError, ReadMode, ReadOutcome};
 use bytes::Bytes;
 use duramen_model::{Offset, Timestamp};
 use std::io::Read;
@@ -62,7 +62,7 @@ impl ColdFileReader {
     }
 
     /// As [`ColdFileReader::open`], for a file that is open already.
-    pub(in crate::log) fn of_handle(
+    pub(crate) fn of_handle(
         handle: Arc<dyn DiskFile>,
         path: &Path,
         listed: Option<&ColdFile>,

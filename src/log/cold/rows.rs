@@ -1,8 +1,8 @@
 //! Computes the layout of a cold file of fixed-length rows, and builds batches from the rows. Does no I/O.
 
 use super::file::HEADER_BYTES;
-use crate::log::Chunk;
-use crate::log::batch::{BatchBuilder, BatchLimits};
+use crate::Chunk;
+use crate::batch::{BatchBuilder, BatchLimits};
 use bytes::{Buf, Bytes};
 use duramen_model::{Offset, Timestamp};
 use std::ops::Range;
@@ -143,7 +143,7 @@ pub(super) fn check(first: Offset, block: &[u8]) -> Option<(Timestamp, u32)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::batch;
+    use crate::batch;
 
     #[test]
     fn a_read_keeps_to_its_limit_although_batches_are_larger_than_rows() {

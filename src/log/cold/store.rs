@@ -8,11 +8,11 @@ use super::writer::TEMPORARY;
 use super::{
     ColdFile, ColdFileWriter, ColdList, ColdView, ColdWriterLimits, FinishedColdFile, remove,
 };
-use crate::log::commit_log::{sync_failed, write_failed};
-use crate::log::disk::{Disk, OpenFileQueue, cold_file_queue};
-use crate::log::{LogError, Priority, ReadMode, ReadOutcome, SpaceAccount};
+use crate::commit_log::{sync_failed, write_failed};
+use crate::disk::{Disk, OpenFileQueue, cold_file_queue};
+use crate::{LogError, Priority, ReadMode, ReadOutcome, SpaceAccount};
 use arc_swap::ArcSwap;
-use duramen_metadata::coverage_point;
+use duramen_hooks::coverage_point;
 use duramen_model::{Offset, Timestamp};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
@@ -44,11 +44,7 @@ pub struct Change {
 }
 
 impl Change {
-    pub(in crate::log) fn new(
-        from: &ColdView,
-        list: ColdList,
-        added: Option<FinishedColdFile>,
-    ) -> Self {
+    pub(crate) fn new(from: &ColdView, list: ColdList, added: Option<FinishedColdFile>) -> Self {
         Self { generation: from.generation, list, added: added.map(Box::new) }
     }
 
@@ -60,7 +56,7 @@ impl Change {
 
 impl ColdFileStore {
     /// Loads the list of cold files, and removes leftover files that are not in it. Creates no file, and blocks on disk
-    /// I/O. Call [`crate::log::Log::open`] first, so that an interrupted reset of the log has been completed.
+    /// I/O. Call [`crate::Log::open`] first, so that an interrupted reset of the log has been completed.
     ///
     /// # Errors
     /// The errors of [`ColdList::load`], and [`LogError::FileMissing`] if a listed file does not exist. In these cases
@@ -162,7 +158,7 @@ impl ColdFileStore {
     ///
     /// # Errors
     /// [`LogError::FileMissing`] if a listed file has not been copied to this replica, and the errors of
-    /// [`crate::log::stable::write`]. After an error, the log must not be reset.
+    /// [`crate::stable::write`]. After an error, the log must not be reset.
     pub fn save_ahead(&self, list: &ColdList) -> Result<(), LogError> {
         let _guard = self.directory_lock.lock();
         self.check_present(list)?;
@@ -203,7 +199,7 @@ impl ColdFileStore {
     }
 
     /// Returns a writer for a new cold file that begins at `base`. Pass the finished file to [`Change::new`].
-    pub(in crate::log) fn writer(&self, base: Offset, shape: ColdWriterLimits) -> ColdFileWriter {
+    pub(crate) fn writer(&self, base: Offset, shape: ColdWriterLimits) -> ColdFileWriter {
         ColdFileWriter::new(self, base, shape)
     }
 
@@ -243,7 +239,7 @@ impl ColdFileStore {
         let files = list.files.iter().map(listed).collect();
         let generation = self.view().generation + 1;
         let view = Arc::new(ColdView { disk: self.disk.clone(), list, files, generation });
-        duramen_metadata::injected::check_invariants(|| {
+        duramen_hooks::injected::check_invariants(|| {
             [(view.list.is_ordered(), "the offsets of a list of cold files are in order")]
         });
         self.view.store(view.clone());

@@ -3,9 +3,9 @@
 use super::open_files::ColdFileHandle;
 use super::reader::{STEP_BYTES, hole};
 use super::{Change, ColdList, is_older};
-use crate::log::batch::{self, DecompressedBatch};
-use crate::log::disk::Disk;
-use crate::log::{LogError, ReadMode, ReadOutcome};
+use crate::batch::{self, DecompressedBatch};
+use crate::disk::Disk;
+use crate::{LogError, ReadMode, ReadOutcome};
 use bytes::Bytes;
 use duramen_model::{Offset, Timestamp};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub struct ColdView {
     /// The handles of the cold files, one for each file in `list`.
     pub(super) files: Vec<Arc<ColdFileHandle>>,
     /// The version of this view. Each view that the `ColdFileStore` publishes has a higher one.
-    pub(in crate::log) generation: u64,
+    pub(crate) generation: u64,
 }
 
 impl ColdView {
@@ -140,7 +140,7 @@ impl ColdView {
 
     /// Like [`ColdView::retain`], but for a tiered replica. Its records stay in the object store, so this function may
     /// leave less than `bytes_max` on the local disk, whereas `retain` always leaves at least that much.
-    pub(crate) fn evict(
+    pub fn evict(
         &self,
         age_max: Option<Duration>,
         bytes_max: Option<u64>,

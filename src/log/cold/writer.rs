@@ -5,12 +5,12 @@ use super::file::{ColdFile, ColdFileLayout, EXTENSION, HEADER_BYTES};
 use super::rows::{self, FixedLengthRowLayout};
 use super::table::{self, ColdFileBlockMetadata};
 use super::{ColdFileStore, SYNC_BYTES, write_error};
-use crate::log::LogError;
-use crate::log::batch::BatchHeader;
-use crate::log::disk::{Disk, DiskFile};
-use crate::log::space::SpaceAccount;
+use crate::LogError;
+use crate::batch::BatchHeader;
+use crate::disk::{Disk, DiskFile};
+use crate::space::SpaceAccount;
 use bytes::BufMut;
-use duramen_metadata::knob;
+use duramen_hooks::knob;
 use duramen_model::{Offset, Timestamp};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ static NEXT_FILE_ID: AtomicU64 = AtomicU64::new(0);
 
 /// The limits on file size and disk usage that apply while a cold file is written.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::log) struct ColdWriterLimits {
+pub(crate) struct ColdWriterLimits {
     /// The maximum file size. Small files get smaller blocks.
     pub file_bytes_max: u64,
     pub reserve_free_bytes: u64,
@@ -52,13 +52,13 @@ impl Drop for TemporaryColdFile {
 
 /// A complete, synced cold file that has not been added to the replica's list yet.
 #[derive(Debug)]
-pub(in crate::log) struct FinishedColdFile {
+pub(crate) struct FinishedColdFile {
     pub file: ColdFile,
     pub(super) temporary: TemporaryColdFile,
 }
 
 /// The writer of a cold file. It accepts either record batches or rows (fixed-length records), in offset order.
-pub(in crate::log) struct ColdFileWriter {
+pub(crate) struct ColdFileWriter {
     temporary: TemporaryColdFile,
     /// The open file, which is created by the first write.
     handle: Option<Arc<dyn DiskFile>>,

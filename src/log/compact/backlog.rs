@@ -1,11 +1,11 @@
 //! Measures the data that awaits compaction, and decides whether a compaction run is due.
 
 use super::{CompactionMode, TopicCompactionRules};
-use crate::log::batch::BatchHeader;
-use crate::log::cold::{ColdView, is_older};
-use crate::log::local::bytes_from;
-use crate::log::seek::times_of;
-use crate::log::{LocalRecordReader, LogError, LogView};
+use crate::batch::BatchHeader;
+use crate::cold::{ColdView, is_older};
+use crate::local::bytes_from;
+use crate::seek::times_of;
+use crate::{LocalRecordReader, LogError, LogView};
 use duramen_model::{Offset, Timestamp};
 use std::fmt;
 

@@ -5,11 +5,11 @@ use super::TopicCompactionRules;
 use super::key_map::CompactionOffsetMap;
 use super::run::RewrittenOffsetRange;
 use super::source::{CompactionBatchScanner, CompactionStopReason, undecodable};
-use crate::log::LogError;
-use crate::log::batch::{BatchHeader, DecompressedBatch, RawRecord};
-use crate::log::cold::{ColdFile, ColdFileStore, ColdList};
+use crate::LogError;
+use crate::batch::{BatchHeader, DecompressedBatch, RawRecord};
+use crate::cold::{ColdFile, ColdFileStore, ColdList};
 use bytes::Bytes;
-use duramen_metadata::coverage_point;
+use duramen_hooks::coverage_point;
 use duramen_model::{Offset, Timestamp};
 use std::ops::Range;
 

@@ -4,9 +4,9 @@
 use super::run::RewrittenOffsetRange;
 use super::source::{CompactionBatchScanner, CompactionStopReason, undecodable};
 use super::{CompactionMode, TopicCompactionRules};
-use crate::log::LogError;
-use crate::log::batch::{BatchHeader, DecompressedBatch};
-use crate::log::cold::ColdFileWriter;
+use crate::LogError;
+use crate::batch::{BatchHeader, DecompressedBatch};
+use crate::cold::ColdFileWriter;
 use bytes::Bytes;
 use duramen_model::{Offset, Timestamp};
 use std::ops::Range;

@@ -3,7 +3,7 @@
 //! A key is identified by 128 bits of its SHA-256. A bitmap with one bit per offset says whether the record is kept, so
 //! that the dirty records are hashed only once.
 
-use crate::log::batch::{BatchError, BatchHeader, DecompressedBatch};
+use crate::batch::{BatchError, BatchHeader, DecompressedBatch};
 use duramen_model::{Chance, Offset};
 use std::hint::black_box;
 use std::ops::Range;
@@ -137,7 +137,8 @@ impl CompactionOffsetMap {
     }
 }
 
-pub(crate) fn key_hash(key: &[u8]) -> [u32; 4] {
+/// Returns the first 128 bits of the SHA-256 of a key.
+pub fn key_hash(key: &[u8]) -> [u32; 4] {
     let digest = ring::digest::digest(&ring::digest::SHA256, key);
     let (words, _) = digest.as_ref().as_chunks::<4>();
     [0, 1, 2, 3].map(|word| u32::from_le_bytes(words[word]))

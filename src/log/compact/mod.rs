@@ -19,6 +19,6 @@ mod run;
 mod source;
 
 pub use backlog::{CompactionBacklogSizes, Verdict, Wait};
-pub(crate) use key_map::key_hash;
+pub use key_map::key_hash;
 pub use rules::{CompactionMode, TopicCompactionRules};
 pub use run::{CompactionRun, CompactionRunProgress, CompactionStepOutcome};

@@ -1,7 +1,7 @@
 //! The settings and limits of compaction.
 
-use crate::log::cold::ColdWriterLimits;
-use duramen_metadata::knob;
+use crate::cold::ColdWriterLimits;
+use duramen_hooks::knob;
 use std::time::Duration;
 
 /// The way in which compaction treats records. Every mode drops the batches of aborted transactions, and all

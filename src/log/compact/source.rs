@@ -1,8 +1,8 @@
 //! Reads the input batches of a compaction step, and reports the progress.
 
 use super::CompactionRunProgress;
-use crate::log::batch::{BatchError, BatchHeader};
-use crate::log::{LocalRecordReader, LogError};
+use crate::batch::{BatchError, BatchHeader};
+use crate::{LocalRecordReader, LogError};
 use bytes::Bytes;
 use duramen_model::Offset;
 use std::ops::Range;

@@ -8,7 +8,7 @@ use std::path::Path;
 const RESERVE_INODES: u64 = 16;
 
 /// Returns whether the file system of `path` is known to have too few free inodes. Blocks.
-pub(crate) fn is_out_of_inodes(path: &Path) -> bool {
+pub fn is_out_of_inodes(path: &Path) -> bool {
     statvfs(path).is_ok_and(|status| shows_shortage(&status, path))
 }
 

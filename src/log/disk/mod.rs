@@ -20,15 +20,15 @@ pub mod sim;
 mod stall_tracking;
 mod write_behind;
 
-pub(crate) use cache::FileCachingDisk;
-pub(in crate::log) use cache::{CachedFile, FileSlot, OpenFileQueue, cold_file_queue};
-pub(crate) use inodes::is_out_of_inodes;
+pub use cache::FileCachingDisk;
+pub(crate) use cache::{CachedFile, FileSlot, OpenFileQueue, cold_file_queue};
+pub use inodes::is_out_of_inodes;
 pub use patient::PatientDisk;
 pub use real::RealDisk;
 #[cfg(test)]
-pub(in crate::log) use real::write_all;
+pub(crate) use real::write_all;
 pub use sim::SimDisk;
-pub(crate) use stall_tracking::{DiskWriteStallTracker, StallTrackingDisk};
+pub use stall_tracking::{DiskWriteStallTracker, StallTrackingDisk};
 
 use std::fmt;
 use std::io;

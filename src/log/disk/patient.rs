@@ -4,7 +4,7 @@
 //! within moments, as connections close. Returning the error at once would take a healthy log out of service.
 
 use super::{Disk, DiskFile};
-use crate::log::error::is_out_of_files;
+use crate::error::is_out_of_files;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;

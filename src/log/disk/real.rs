@@ -253,7 +253,7 @@ fn read_cached(
 }
 
 /// Writes all parts with calls of `write`, which may write fewer bytes than requested.
-pub(in crate::log) fn write_all(
+pub(crate) fn write_all(
     parts: &[&[u8]],
     mut position_bytes: u64,
     mut write: impl FnMut(&[IoSlice<'_>], u64) -> io::Result<usize>,

@@ -26,7 +26,7 @@ thread_local! {
 ///
 /// A call's age is measured in *rounds*, the number of periodic stall checks since it began. Disk calls therefore need
 /// not read a clock, and a pause of the whole process is not mistaken for a disk stall.
-pub(crate) struct DiskWriteStallTracker {
+pub struct DiskWriteStallTracker {
     round: AtomicU64,
     /// The round in which each pending call began, or [`VACANT`].
     slots: Box<[AtomicU64]>,
@@ -47,7 +47,7 @@ impl fmt::Debug for DiskWriteStallTracker {
 
 impl DiskWriteStallTracker {
     /// Begins the next round of stall checks. Returns how many whole rounds the oldest call has been pending for.
-    pub(crate) fn next_round(&self) -> u64 {
+    pub fn next_round(&self) -> u64 {
         let oldest = self.slots.iter().map(|slot| slot.load(Relaxed)).fold(VACANT, u64::min);
         self.round.fetch_add(1, Relaxed).saturating_sub(oldest)
     }
@@ -77,13 +77,14 @@ impl Drop for PendingDiskCallGuard<'_> {
 
 /// Wraps a disk, a file or a mapping, and tracks its calls in [`DiskWriteStallTracker`] so that stalls are detected.
 #[derive(Debug)]
-pub(crate) struct StallTrackingDisk<T> {
+pub struct StallTrackingDisk<T> {
     inner: T,
     pending: Arc<DiskWriteStallTracker>,
 }
 
 impl<T> StallTrackingDisk<T> {
-    pub(crate) fn new(inner: T, pending: &Arc<DiskWriteStallTracker>) -> Self {
+    /// Wraps a disk or a file, so that its calls count in `pending`.
+    pub fn new(inner: T, pending: &Arc<DiskWriteStallTracker>) -> Self {
         Self { inner, pending: Arc::clone(pending) }
     }
 }
@@ -206,7 +207,7 @@ impl Map for StallTrackingDisk<Box<dyn Map>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::disk::SimDisk;
+    use crate::disk::SimDisk;
 
     #[test]
     fn a_long_series_of_quick_calls_does_not_age() {

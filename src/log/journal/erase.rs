@@ -5,9 +5,9 @@
 use super::ages::slots_in;
 use super::writer::{Journal, JournalWriterState};
 use super::{FOLDER, LogKey, file_path};
-use crate::log::LogError;
-use crate::log::commit_log::{sync_failed, write_failed};
-use duramen_metadata::coverage_point;
+use crate::LogError;
+use crate::commit_log::{sync_failed, write_failed};
+use duramen_hooks::coverage_point;
 use std::time::Duration;
 
 impl Journal {

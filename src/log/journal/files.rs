@@ -6,8 +6,8 @@
 use super::list::{JournalFileList, JournalFileListEntry};
 use super::round::{self, ALIGN_BYTES, HEADER_BYTES, JournalWriteHeader, JournaledLogEntry};
 use super::{FILES_MAX, LogKey, file_path};
-use crate::log::disk::{Disk, DiskFile};
-use crate::log::{Entry, LogError};
+use crate::disk::{Disk, DiskFile};
+use crate::{Entry, LogError};
 use duramen_model::RaftIndex;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};

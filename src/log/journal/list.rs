@@ -2,8 +2,8 @@
 //! so that losing either the list or the whole folder is detected.
 
 use super::FILES_MAX;
-use crate::log::disk::Disk;
-use crate::log::{LogError, stable};
+use crate::disk::Disk;
+use crate::{LogError, stable};
 use bytes::{Buf, BufMut};
 use std::path::{Path, PathBuf};
 

@@ -5,10 +5,10 @@
 
 use super::writer::JournalSyncedFlag;
 use super::{Journal, JournalFiles, LogKey};
-use crate::log::control::{InjectedLogBug, is_injected};
-use crate::log::disk::Disk;
-use crate::log::{Entry, Log, LogError, Priority, Recovered, Synced, stable};
-use duramen_metadata::coverage_point;
+use crate::control::{InjectedLogBug, is_injected};
+use crate::disk::Disk;
+use crate::{Entry, Log, LogError, Priority, Recovered, Synced, stable};
+use duramen_hooks::coverage_point;
 use duramen_model::{RaftIndex, Term};
 use std::path::Path;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ const REPLAYED_AT_ONCE: usize = 64;
 
 /// One log's handle to the node's shared journal. It tracks the last entry that the log has copied there.
 #[derive(Debug)]
-pub(in crate::log) struct PerLogJournalHandle {
+pub(crate) struct PerLogJournalHandle {
     journal: Arc<Journal>,
     key: LogKey,
     truncations: u64,
@@ -171,7 +171,7 @@ impl Log {
     }
 
     /// Invalidates all of the log's copies in the journal. Call this before entries are removed from the log's end.
-    pub(in crate::log) fn record_truncation(&mut self) -> Result<(), LogError> {
+    pub(crate) fn record_truncation(&mut self) -> Result<(), LogError> {
         let member =
             self.journal_membership.as_ref().filter(|member| member.journal.may_hold_copies());
         let Some(truncations) = member.map(|member| member.truncations + 1) else { return Ok(()) };
@@ -189,7 +189,7 @@ impl Log {
 
     /// Checks that a replay would restore exactly the entries that are durable only in the journal. This is a part of
     /// [`Log::compare_with_files`].
-    pub(in crate::log) fn compare_with_journal(
+    pub(crate) fn compare_with_journal(
         &self,
         disk: &dyn Disk,
         translate: fn(&Path) -> &Path,

@@ -19,7 +19,7 @@ pub use files::JournalFiles;
 pub(super) use member::PerLogJournalHandle;
 pub use writer::{Journal, JournalStatus, JournalTrouble};
 
-use duramen_metadata::knob;
+use duramen_hooks::knob;
 use duramen_model::{GroupId, ReplicaId};
 use std::path::{Path, PathBuf};
 

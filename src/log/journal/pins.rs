@@ -2,7 +2,7 @@
 
 use super::ages::slots_in;
 use super::{FILES_MAX, LogKey};
-use duramen_metadata::injected;
+use duramen_hooks::injected;
 use duramen_model::RaftIndex;
 use std::collections::{BTreeSet, HashMap};
 

@@ -1,8 +1,8 @@
 //! The encoding of a round, which is one group commit of the journal: a header, and copies of log entries. Does no I/O.
 
 use super::LogKey;
-use crate::log::batch::{self, BatchLimits};
-use crate::log::{Entry, EntryPayload};
+use crate::batch::{self, BatchLimits};
+use crate::{Entry, EntryPayload};
 use bytes::{Buf, BufMut, Bytes};
 use crc32c::crc32c;
 use duramen_model::{RaftIndex, Term};

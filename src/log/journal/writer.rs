@@ -7,12 +7,12 @@ use super::list::{JournalFileList, JournalFileListEntry};
 use super::pins::JournalFilePins;
 use super::round::{self, COPY_HEADER_BYTES, HEADER_BYTES, JournalWriteHeader};
 use super::{FILES_MAX, FOLDER, JournalOptions, LogKey, file_path};
-use crate::log::commit_log::{sync_failed, write_failed};
-use crate::log::control::{InjectedLogBug, is_injected};
-use crate::log::disk::{Disk, DiskFile};
-use crate::log::error::is_full;
-use crate::log::{Entry, LogError, Priority, SpaceAccount, zeros};
-use duramen_metadata::{coverage_point, knob};
+use crate::commit_log::{sync_failed, write_failed};
+use crate::control::{InjectedLogBug, is_injected};
+use crate::disk::{Disk, DiskFile};
+use crate::error::is_full;
+use crate::{Entry, LogError, Priority, SpaceAccount, zeros};
+use duramen_hooks::{coverage_point, knob};
 use duramen_model::{RaftIndex, with_causes};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
@@ -190,7 +190,7 @@ impl Journal {
     }
 
     /// Returns how many times the journal has had to move on to another file.
-    pub(crate) fn files_begun(&self) -> u64 {
+    pub fn files_begun(&self) -> u64 {
         self.files_begun.load(Ordering::Relaxed)
     }
 
@@ -274,7 +274,7 @@ impl Journal {
     }
 
     /// Frees the buffers that earlier rounds have left, unless a round has begun since the last call. Does not block.
-    pub(crate) fn free_idle_buffers(&self) {
+    pub fn free_idle_buffers(&self) {
         let Some(mut writer) = self.writer.try_lock() else { return };
         if std::mem::take(&mut writer.was_busy) {
             return;
@@ -447,7 +447,7 @@ impl Journal {
     }
 
     /// Returns whether the journal may hold entries that the log has not synced to its own files.
-    pub(crate) fn is_needed_by(&self, key: LogKey) -> bool {
+    pub fn is_needed_by(&self, key: LogKey) -> bool {
         self.state.lock().pins.slots_after(key, RaftIndex(0)).is_some()
     }
 
@@ -479,8 +479,8 @@ fn next_salt(last: u64, seed: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::EntryPayload;
-    use crate::log::disk::SimDisk;
+    use crate::EntryPayload;
+    use crate::disk::SimDisk;
     use duramen_model::Term;
 
     #[test]

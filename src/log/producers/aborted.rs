@@ -1,7 +1,7 @@
 //! The offsets of aborted transactions, as an immutable value that is cheap to copy and to extend.
 
-use crate::log::batch::BatchHeader;
-use duramen_metadata::{coverage_point, knob};
+use crate::batch::BatchHeader;
+use duramen_hooks::{coverage_point, knob};
 use duramen_model::Offset;
 use std::fmt;
 use std::ops::Range;

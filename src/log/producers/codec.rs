@@ -7,7 +7,7 @@
 
 use super::table::{BATCHES_KEPT, ProducerSequenceState, ProducerTable, RecentProducerBatch};
 use super::transactions::PartitionTransactionTable;
-use crate::log::stable;
+use crate::stable;
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use duramen_model::{Offset, Timestamp};
 use std::collections::VecDeque;

@@ -5,14 +5,14 @@
 
 use super::aborted::AbortedTransactionRange;
 use super::table::{PRODUCERS_MAX, ProducerTable};
-use duramen_metadata::knob;
+use duramen_hooks::knob;
 use duramen_model::Offset;
 
 /// The number of non-transactional producers beyond which a table does not grow. With the limits on transactions, it
 /// keeps an encoded table below 64 MiB, which is the most that its file and a Raft snapshot can hold.
 const CAPACITY: usize = 125_000;
 /// The estimated memory of a producer's recent batches, with its share of the maps' nodes.
-pub(crate) const PRODUCER_MEMORY_BYTES: usize = 256;
+pub const PRODUCER_MEMORY_BYTES: usize = 256;
 /// The estimated additional memory of a producer that uses transactions.
 const TRANSACTIONAL_MEMORY_BYTES: usize = 96;
 
@@ -23,35 +23,36 @@ pub(super) fn base_limit() -> u32 {
 
 impl ProducerTable {
     /// Raises the limit so that the next batch evicts no producer, unless the table has reached its capacity.
-    pub(crate) fn make_room(&mut self) {
+    pub fn make_room(&mut self) {
         if self.by_last_offset.len() == self.producers_max as usize && self.free_places() > 0 {
             self.producers_max += 1;
         }
     }
 
     /// Returns how many more producers fit before a new one must replace an old one.
-    pub(crate) fn free_places(&self) -> usize {
+    pub fn free_places(&self) -> usize {
         knob!("producers.capacity", CAPACITY, [6, 10]).saturating_sub(self.by_last_offset.len())
     }
 
     /// Returns whether the table has non-transactional producers beyond those that it always keeps.
-    pub(crate) fn has_grown(&self) -> bool {
+    pub fn has_grown(&self) -> bool {
         self.by_last_offset.len() > base_limit() as usize
     }
 
     /// Returns the offset of the last batch of the producer that a new one would replace if memory is short.
-    pub(crate) fn next_to_evict(&self) -> Option<Offset> {
+    pub fn next_to_evict(&self) -> Option<Offset> {
         let (oldest, _) = self.by_last_offset.first_key_value()?;
         (self.by_last_offset.len() >= base_limit() as usize).then_some(*oldest)
     }
 
-    pub(crate) fn has_producer(&self, id: i64) -> bool {
+    /// Returns whether the table still knows the producer's sequence.
+    pub fn has_producer(&self, id: i64) -> bool {
         self.producers.contains_key(&id)
     }
 
     /// Forgets the non-transactional producer whose last batch is the oldest, if the table has grown and that batch
     /// begins below `before`. Returns the batch's base offset.
-    pub(crate) fn forget_oldest(&mut self, before: Offset) -> Option<Offset> {
+    pub fn forget_oldest(&mut self, before: Offset) -> Option<Offset> {
         if !self.has_grown() {
             return None;
         }
@@ -63,7 +64,7 @@ impl ProducerTable {
     }
 
     /// Estimates the table's memory in constant time.
-    pub(crate) fn memory_bytes(&self) -> usize {
+    pub fn memory_bytes(&self) -> usize {
         self.producers.len() * PRODUCER_MEMORY_BYTES
             + self.transactions.producers.len() * TRANSACTIONAL_MEMORY_BYTES
             + self.transactions.aborted.len() * size_of::<AbortedTransactionRange>()
@@ -73,8 +74,8 @@ impl ProducerTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::batch::BatchFacts;
-    use crate::log::producers::{Verdict, read_snapshot_state, snapshot_state};
+    use crate::batch::BatchFacts;
+    use crate::producers::{Verdict, read_snapshot_state, snapshot_state};
     use duramen_model::Timestamp;
 
     fn batch(producer_id: usize, first_sequence: i32) -> BatchFacts {

@@ -9,9 +9,9 @@
 
 use super::codec::{ProducersError, VERSION};
 use super::table::ProducerTable;
-use crate::log::disk::Disk;
-use crate::log::error::LogError;
-use crate::log::stable;
+use crate::disk::Disk;
+use crate::error::LogError;
+use crate::stable;
 use bytes::{Buf, BufMut};
 use duramen_model::RaftIndex;
 use std::path::Path;
@@ -19,7 +19,7 @@ use std::path::Path;
 const MAGIC: [u8; 4] = *b"DPRD";
 const NAME: &str = "producers";
 /// The name of the file that holds a snapshot's producer table until the log is reset to that snapshot.
-pub(in crate::log) const PENDING_TABLE_NAME: &str = "producers.ahead";
+pub(crate) const PENDING_TABLE_NAME: &str = "producers.ahead";
 
 /// Saves the producer table for the next restart, and blocks until it is durable. The table must include all entries up
 /// to `upto`, and no uncommitted entry.
@@ -70,7 +70,7 @@ pub fn load(
 
 /// Like [`load`], but fails if the saved producer table has transactions and does not match the log. A replica that
 /// serves reads needs this, because falling back to an empty table could expose aborted records.
-pub(crate) fn load_matching(
+pub fn load_matching(
     disk: &dyn Disk,
     directory: &Path,
     first: RaftIndex,
@@ -102,10 +102,7 @@ fn or_empty(
 
 /// Makes the producer table from [`save_ahead`] the current one, as part of resetting the log. Does nothing if it is
 /// already installed. The file is only renamed, so the caller must sync the directory.
-pub(in crate::log) fn install_snapshot_table(
-    disk: &dyn Disk,
-    directory: &Path,
-) -> Result<(), LogError> {
+pub(crate) fn install_snapshot_table(disk: &dyn Disk, directory: &Path) -> Result<(), LogError> {
     let ahead = directory.join(PENDING_TABLE_NAME);
     let rename =
         || if disk.exists(&ahead)? { disk.rename(&ahead, &directory.join(NAME)) } else { Ok(()) };

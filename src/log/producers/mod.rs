@@ -17,12 +17,12 @@ mod transactions_codec;
 
 pub use aborted::{Aborted, AbortedWithin};
 pub use codec::{ProducersError, read_snapshot_state, snapshot_state};
-pub(crate) use eviction::PRODUCER_MEMORY_BYTES;
-pub(crate) use file::load_matching;
+pub use eviction::PRODUCER_MEMORY_BYTES;
+pub use file::load_matching;
 pub(super) use file::{PENDING_TABLE_NAME, install_snapshot_table};
 pub use file::{load, save, save_ahead};
 pub use table::{BATCHES_KEPT, PRODUCERS_MAX, ProducerTable, Verdict};
-pub(crate) use transactions::{PartitionTransactionsSnapshot, ProducerTransactionState};
+pub use transactions::{PartitionTransactionsSnapshot, ProducerTransactionState};
 
 #[cfg(test)]
 mod tests;

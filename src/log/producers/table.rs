@@ -2,9 +2,9 @@
 
 use super::eviction::base_limit;
 use super::transactions::PartitionTransactionTable;
-use crate::log::batch::{BatchFacts, sequence_after};
-use duramen_metadata::coverage_point;
-use duramen_metadata::injected::{InjectedBug, is_injected};
+use crate::batch::{BatchFacts, sequence_after};
+use duramen_hooks::coverage_point;
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_model::{Offset, Timestamp};
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;

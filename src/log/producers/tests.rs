@@ -1,10 +1,10 @@
 //! Tests that the producer table lets each batch be stored only once, and rejects the batches of evicted producers.
 
 use super::*;
-use crate::log::batch::{self, BatchBuilder, BatchFacts, ValidBatches, sequence_after};
-use crate::log::disk::sim::CrashMode;
-use crate::log::disk::{Disk, SimDisk};
-use crate::log::{Entry, EntryPayload, Log, LogError, LogOptions, ResetTo};
+use crate::batch::{self, BatchBuilder, BatchFacts, ValidBatches, sequence_after};
+use crate::disk::sim::CrashMode;
+use crate::disk::{Disk, SimDisk};
+use crate::{Entry, EntryPayload, Log, LogError, LogOptions, ResetTo};
 use duramen_model::{ManualClock, Offset, RaftIndex, Record, Term, Timestamp};
 use proptest::prelude::*;
 use std::path::Path;

@@ -4,7 +4,7 @@
 use super::aborted::{Aborted, AbortedTransactionRange};
 use super::eviction::base_limit;
 use super::table::ProducerTable;
-use crate::log::batch::{BatchFacts, BatchKind, OpenTransaction, ProducerBatch};
+use crate::batch::{BatchFacts, BatchKind, OpenTransaction, ProducerBatch};
 use duramen_model::{Offset, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -36,12 +36,13 @@ pub(super) struct PartitionTransactionTable {
     pub idle: BTreeSet<(Timestamp, i64)>,
     /// The open transactions, by ascending producer id. They are shared with readers' views.
     pub open: Arc<Vec<OpenTransaction>>,
+    /// The aborted transactions whose records may still be read.
     pub aborted: Aborted,
 }
 
 /// A producer's transaction state in one partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct ProducerTransactionState {
+pub struct ProducerTransactionState {
     /// The producer's highest transactional epoch, below which batches are fenced. `None` if the producer has used no
     /// transactions in this partition.
     pub epoch: Option<i16>,
@@ -69,13 +70,14 @@ impl ProducerTransactionState {
 
 /// An immutable snapshot of a partition's transactions for readers, as of one offset.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct PartitionTransactionsSnapshot {
+pub struct PartitionTransactionsSnapshot {
     /// The offset at which the snapshot was taken. The snapshot reflects all batches below it.
     pub applied: Offset,
     /// The first offset of the oldest open transaction.
     pub first_open: Option<Offset>,
     /// The open transactions, by ascending producer id.
     pub open: Arc<Vec<OpenTransaction>>,
+    /// The aborted transactions whose records may still be read.
     pub aborted: Aborted,
 }
 
@@ -123,13 +125,13 @@ impl PartitionTransactionTable {
 impl ProducerTable {
     /// Returns whether the partition has seen a transaction. If so, the producer table is encoded in format 2, and
     /// readers need it to filter out aborted records.
-    pub(crate) fn has_transactions(&self) -> bool {
+    pub fn has_transactions(&self) -> bool {
         !self.transactions.producers.is_empty()
     }
 
     /// Like [`ProducerTable::apply`], but also handles transactional batches and transaction markers. Returns false if
     /// the batch was already applied.
-    pub(crate) fn apply_batch(&mut self, batch: &ProducerBatch, base_offset: Offset) -> bool {
+    pub fn apply_batch(&mut self, batch: &ProducerBatch, base_offset: Offset) -> bool {
         if base_offset < self.applied {
             return false;
         }
@@ -162,7 +164,7 @@ impl ProducerTable {
     /// Evicts idle transactional producers, oldest first, while there are more than `idle_limit` of them. A producer
     /// is kept for an hour after its last transaction marker, unless more than `MARKERS_MAX` producers are idle.
     /// Returns whether any were evicted.
-    pub(crate) fn forget_idle(&mut self, now: Timestamp) -> bool {
+    pub fn forget_idle(&mut self, now: Timestamp) -> bool {
         let limit = self.idle_limit();
         let PartitionTransactionTable { producers, idle, .. } = &mut self.transactions;
         let before = idle.len();
@@ -180,7 +182,7 @@ impl ProducerTable {
 
     /// Returns whether more transactional producers are idle than the limit allows. If so,
     /// [`ProducerTable::forget_idle`] will eventually remove some.
-    pub(crate) fn is_over_limit(&self) -> bool {
+    pub fn is_over_limit(&self) -> bool {
         self.transactions.idle.len() > self.idle_limit()
     }
 
@@ -190,12 +192,12 @@ impl ProducerTable {
     }
 
     /// Forgets the aborted transactions that lie below the log's start. Returns whether there were any.
-    pub(crate) fn forget_aborted(&mut self, log_start: Offset) -> bool {
+    pub fn forget_aborted(&mut self, log_start: Offset) -> bool {
         self.transactions.aborted.drop_before(log_start)
     }
 
     /// Records `now` as the start time of the transactions that were opened since the last call.
-    pub(crate) fn stamp_open_transactions(&mut self, now: Timestamp) {
+    pub fn stamp_open_transactions(&mut self, now: Timestamp) {
         let open = &mut self.transactions.open;
         if open.iter().any(|transaction| transaction.since == UNDATED) {
             let undated =
@@ -204,7 +206,8 @@ impl ProducerTable {
         }
     }
 
-    pub(crate) fn transaction_state(&self, id: i64) -> ProducerTransactionState {
+    /// Returns the state of a producer's transactions, which is the default for an unknown producer.
+    pub fn transaction_state(&self, id: i64) -> ProducerTransactionState {
         let all = &self.transactions;
         let Some(known) = all.producers.get(&id) else {
             return ProducerTransactionState::default();
@@ -218,12 +221,12 @@ impl ProducerTable {
     }
 
     /// Returns the number of open transactions, and the number of aborted transactions that are still tracked.
-    pub(crate) fn transaction_counts(&self) -> (usize, usize) {
+    pub fn transaction_counts(&self) -> (usize, usize) {
         (self.transactions.open.len(), self.transactions.aborted.len())
     }
 
     /// Returns a snapshot of the transactions for readers, without copying any list.
-    pub(crate) fn transaction_view(&self) -> PartitionTransactionsSnapshot {
+    pub fn transaction_view(&self) -> PartitionTransactionsSnapshot {
         let PartitionTransactionTable { open, aborted, .. } = &self.transactions;
         PartitionTransactionsSnapshot {
             applied: self.applied,
@@ -235,10 +238,7 @@ impl ProducerTable {
 
     /// Calls `each` for every producer, in order of ids. The arguments are the producer's id, its epoch, its last
     /// sequence number in that epoch, the time of its last batch or marker, and its last marker's transaction number.
-    pub(crate) fn each_producer(
-        &self,
-        mut each: impl FnMut(i64, i16, Option<i32>, Timestamp, u32),
-    ) {
+    pub fn each_producer(&self, mut each: impl FnMut(i64, i16, Option<i32>, Timestamp, u32)) {
         let transactors = &self.transactions.producers;
         let ids: BTreeSet<i64> = self.producers.keys().chain(transactors.keys()).copied().collect();
         for id in ids {

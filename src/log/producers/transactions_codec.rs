@@ -7,7 +7,7 @@
 use super::aborted::AbortedTransactionRange;
 use super::codec::{ProducersError, damaged};
 use super::transactions::{PartitionTransactionTable, TransactionalProducerEntry};
-use crate::log::batch::OpenTransaction;
+use crate::batch::OpenTransaction;
 use bytes::{Buf, BufMut, BytesMut};
 use duramen_model::{Offset, Timestamp};
 use std::sync::Arc;

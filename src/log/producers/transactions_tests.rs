@@ -3,9 +3,9 @@
 use super::aborted::AbortedTransactionRange;
 use super::transactions::{MARKER_RETENTION_MS, MARKERS_MAX};
 use super::*;
-use crate::log::batch::{BatchBuilder, BatchFacts, BatchKind, ProducerBatch};
-use crate::log::disk::{Disk, SimDisk};
-use crate::log::{LogError, stable};
+use crate::batch::{BatchBuilder, BatchFacts, BatchKind, ProducerBatch};
+use crate::disk::{Disk, SimDisk};
+use crate::{LogError, stable};
 use duramen_model::{Chance, Offset, RaftIndex, Record, Timestamp};
 use std::path::Path;
 

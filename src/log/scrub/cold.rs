@@ -2,8 +2,8 @@
 
 use super::uncached::PageCacheBypassingFile;
 use super::{FileCheckOutcome, FileCheckStepOutcome, STEP_BYTES};
-use crate::log::cold::{ColdFile, ColdFileReader, ColdFileStore};
-use crate::log::{LogError, LogView, ReadMode, ReadOutcome};
+use crate::cold::{ColdFile, ColdFileReader, ColdFileStore};
+use crate::{LogError, LogView, ReadMode, ReadOutcome};
 use duramen_model::Offset;
 use std::sync::Arc;
 

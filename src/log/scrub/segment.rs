@@ -2,13 +2,13 @@
 
 use super::uncached::PageCacheBypassingFile;
 use super::{FileCheckOutcome, FileCheckStepOutcome, STEP_BYTES, damage_in};
-use crate::log::buffer::PooledReadBuffer;
-use crate::log::disk::DiskFile;
-use crate::log::frame::{self, FrameFault, FrameHeader};
-use crate::log::index::IndexEntry;
-use crate::log::options::INDEX_ENTRY_BYTES;
-use crate::log::segment::{Segment, SegmentEndPosition, SegmentFileKind, TIME_MAGIC, TIME_VERSION};
-use crate::log::{LogError, LogView, seek, stable};
+use crate::buffer::PooledReadBuffer;
+use crate::disk::DiskFile;
+use crate::frame::{self, FrameFault, FrameHeader};
+use crate::index::IndexEntry;
+use crate::options::INDEX_ENTRY_BYTES;
+use crate::segment::{Segment, SegmentEndPosition, SegmentFileKind, TIME_MAGIC, TIME_VERSION};
+use crate::{LogError, LogView, seek, stable};
 use duramen_model::Offset;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

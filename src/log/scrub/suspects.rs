@@ -2,7 +2,7 @@
 //! truncation fails too.
 
 use super::damage_in;
-use crate::log::LogError;
+use crate::LogError;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -1,7 +1,7 @@
 //! A read-only file whose reads bypass the page cache.
 
-use crate::log::LogError;
-use crate::log::disk::{Disk, DiskFile, Map};
+use crate::LogError;
+use crate::disk::{Disk, DiskFile, Map};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;

@@ -4,12 +4,12 @@
 //! The file shrinks in small steps, and only when a write needs the space. Otherwise a program that keeps filling the
 //! disk would take all of that space.
 
-use crate::log::LogError;
-use crate::log::commit_log::write_failed;
-use crate::log::disk::{Disk, DiskFile};
-use crate::log::error::is_full;
-use duramen_metadata::coverage_point;
-use duramen_metadata::injected::{InjectedBug, is_injected};
+use crate::LogError;
+use crate::commit_log::write_failed;
+use crate::disk::{Disk, DiskFile};
+use crate::error::is_full;
+use duramen_hooks::coverage_point;
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_model::Chance;
 use parking_lot::Mutex;
 use std::io;

@@ -14,7 +14,7 @@ use super::entry::{Appended, Entry};
 use super::error::{LogError, is_full};
 use super::roll::BLOCK_BYTES;
 use ballast::BallastFile;
-use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use parking_lot::Mutex;
 use std::error::Error;
 use std::io;
@@ -24,7 +24,7 @@ use std::sync::Arc;
 /// The number of bytes that writes may claim before the file system is queried for its free space again.
 const REFRESH_BYTES: u64 = 8 << 20;
 /// After the disk was full, appends resume only when at least this many bytes are free in addition to the reserve.
-pub(crate) const RESUME_BYTES: u64 = 4 << 20;
+pub const RESUME_BYTES: u64 = 4 << 20;
 /// The maximum margin that optional writes leave free beyond the reserve.
 const OPTIONAL_MARGIN_BYTES: u64 = 16 << 20;
 /// Writes of [`Priority::Upkeep`] must leave this much space free, or half of the reserve if that is less.
@@ -94,7 +94,7 @@ pub struct SpaceClaim {
 
 /// The amount of free space that a replica waits for after it has found the disk full.
 #[derive(Debug)]
-pub(crate) struct FreeSpaceWaiter {
+pub struct FreeSpaceWaiter {
     account: Arc<SpaceAccount>,
     free_bytes: u64,
 }
@@ -167,7 +167,7 @@ impl SpaceAccount {
 
     /// Returns whether so little space was free at the last measurement that retention must not wait.
     /// Does not block.
-    pub(crate) fn is_within_twice_the_reserve(&self) -> bool {
+    pub fn is_within_twice_the_reserve(&self) -> bool {
         self.ledger
             .lock()
             .free_bytes()
@@ -175,7 +175,7 @@ impl SpaceAccount {
     }
 
     /// Measures the space that is left for records, without changing the account. Blocks on I/O.
-    pub(crate) fn room_for_records(&self) -> io::Result<u64> {
+    pub fn room_for_records(&self) -> io::Result<u64> {
         Ok(self.disk.free_bytes(&self.directory)?.saturating_sub(self.reserve_bytes))
     }
 
@@ -336,16 +336,17 @@ fn is_out_of_space(error: &(dyn Error + 'static)) -> bool {
 
 impl Log {
     /// Replaces the log's private disk space account with one that it shares with other writers.
-    pub(crate) fn share_space(&mut self, account: Arc<SpaceAccount>) {
+    pub fn share_space(&mut self, account: Arc<SpaceAccount>) {
         self.space = account;
     }
 
-    pub(crate) fn space(&self) -> &Arc<SpaceAccount> {
+    /// Returns the account from which the log claims disk space.
+    pub fn space(&self) -> &Arc<SpaceAccount> {
         &self.space
     }
 
     /// Like [`Log::append`], but claims disk space with the given `priority` instead of `Priority::Records`.
-    pub(crate) fn append_as(
+    pub fn append_as(
         &mut self,
         priority: Priority,
         entries: &[Entry],

@@ -1,7 +1,7 @@
 use super::ballast::{NAME, STEP_BYTES, fill_if_sparse};
 use super::*;
-use crate::log::disk::sim::{CrashMode, DiskCall};
-use crate::log::disk::{RealDisk, SimDisk};
+use crate::disk::sim::{CrashMode, DiskCall};
+use crate::disk::{RealDisk, SimDisk};
 
 const MIB: u64 = 1 << 20;
 const RESERVE: u64 = 16 * MIB;

@@ -1,10 +1,10 @@
 //! Tests syncs and checkpoints between whose steps the log's writer continues.
 
 use super::harness::{data, directory, open, small, store_path, value};
-use crate::log::control::{InjectedLogBug, with_injected};
-use crate::log::disk::SimDisk;
-use crate::log::disk::sim::{CrashMode, DiskCall, Fault};
-use crate::log::{Log, LogError, ResetTo};
+use crate::control::{InjectedLogBug, with_injected};
+use crate::disk::SimDisk;
+use crate::disk::sim::{CrashMode, DiskCall, Fault};
+use crate::{Log, LogError, ResetTo};
 use duramen_model::{Offset, RaftIndex, Term};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

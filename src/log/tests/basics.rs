@@ -1,9 +1,9 @@
 //! Tests of the log's guarantees on a working disk.
 
 use super::harness::*;
-use crate::log::batch::BatchBuilder;
-use crate::log::disk::SimDisk;
-use crate::log::{Entry, EntryPayload, Log, LogError, LogOptions, ReadMode, ReadOutcome};
+use crate::batch::BatchBuilder;
+use crate::disk::SimDisk;
+use crate::{Entry, EntryPayload, Log, LogError, LogOptions, ReadMode, ReadOutcome};
 use duramen_model::{Chance, Disposition, Offset, RaftIndex, Record, Term, Timestamp};
 use std::time::Duration;
 
@@ -336,7 +336,7 @@ fn a_time_is_found_across_segments_also_when_times_go_back() {
     let (log, _) = open(&disk, &small()).unwrap();
     check(&log);
     // Without the `.time` files, the time indexes are rebuilt from the batches.
-    use crate::log::disk::Disk;
+    use crate::disk::Disk;
     for name in disk.list(directory()).unwrap() {
         if name.ends_with(".time") {
             disk.remove(&directory().join(name)).unwrap();
@@ -372,7 +372,7 @@ fn a_spare_is_prepared_while_idle_and_taken_by_the_next_segment() {
     assert_eq!(log.view().segments(), 2);
     assert!(log.active.zeroed_bytes == 4 << 20, "the second segment lies in the spare");
     model.check(&log).unwrap();
-    let after = disk.crash(1, crate::log::disk::sim::CrashMode::Clean);
+    let after = disk.crash(1, crate::disk::sim::CrashMode::Clean);
     let (log, recovered) = open(&after, &options).unwrap();
     model.check_recovered(&log, &recovered).unwrap();
 }
@@ -391,12 +391,12 @@ fn a_log_without_a_record_takes_a_block_for_each_of_its_files() {
 /// and writes checkpoints. The test uses the real disk.
 #[test]
 fn readers_follow_a_writer_without_a_lock_and_miss_nothing() {
-    use crate::log::batch::{BatchLimits, records};
+    use crate::batch::{BatchLimits, records};
     use std::sync::atomic::{AtomicU64, Ordering};
     const RECORDS: u64 = 3000;
     let directory = tempfile::tempdir().unwrap();
     let options = LogOptions { segment_bytes_max: 64 << 10, ..small() };
-    let disk = std::sync::Arc::new(crate::log::disk::RealDisk);
+    let disk = std::sync::Arc::new(crate::disk::RealDisk);
     let opened = Log::open(disk, clock(), directory.path(), options, &mut |_, _| {});
     let (mut log, _) = opened.unwrap();
     let view = log.view();
@@ -436,7 +436,7 @@ fn readers_follow_a_writer_without_a_lock_and_miss_nothing() {
 
 #[test]
 fn a_sync_without_a_write_costs_no_call() {
-    use crate::log::disk::sim::DiskCall;
+    use crate::disk::sim::DiskCall;
     let (disk, mut log, _) = filled(1);
     let before = disk.calls(DiskCall::Sync);
     assert_eq!(log.sync().unwrap().upto(), RaftIndex(1));

@@ -1,9 +1,9 @@
 //! Tests of the reads by Raft index that replication uses: consecutive entries, and the offset at which an entry ends.
 
 use super::harness::*;
-use crate::log::disk::SimDisk;
-use crate::log::frame::HEADER_BYTES;
-use crate::log::{EntryPayload, Log, LogError, LogOptions, ResetTo};
+use crate::disk::SimDisk;
+use crate::frame::HEADER_BYTES;
+use crate::{EntryPayload, Log, LogError, LogOptions, ResetTo};
 use duramen_model::{Chance, Offset, RaftIndex, Term};
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -119,7 +119,7 @@ fn a_run_is_one_read_in_each_segment() {
     for _ in 0..100 {
         log.append(&[model.propose(1, 50)]).unwrap();
     }
-    let reads = || disk.calls(crate::log::disk::sim::DiskCall::Read);
+    let reads = || disk.calls(crate::disk::sim::DiskCall::Read);
     let before = reads();
     assert_eq!(log.view().entries(RaftIndex(1), 100, 1 << 20).unwrap().len(), 100);
     assert_eq!(reads() - before, 1);

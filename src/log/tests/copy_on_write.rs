@@ -2,8 +2,8 @@
 //! blocks needs free space.
 
 use super::harness::*;
-use crate::log::disk::sim::{CrashMode, DiskCall, Fault, SimDisk};
-use crate::log::{Log, LogError, LogOptions};
+use crate::disk::sim::{CrashMode, DiskCall, Fault, SimDisk};
+use crate::{Log, LogError, LogOptions};
 use duramen_model::Offset;
 
 /// Appends until the disk is full.
@@ -69,7 +69,7 @@ fn a_log_opens_for_reading_on_a_full_copy_on_write_disk_after_every_kind_of_cras
             model.durable = log.sync().unwrap().upto().0;
             // The log's indexes are complete again, so no read has to walk the frame headers.
             let reads = disk.calls(DiskCall::Read);
-            log.view().read(Offset(1), Offset(2), 1, crate::log::ReadMode::Blocking).unwrap();
+            log.view().read(Offset(1), Offset(2), 1, crate::ReadMode::Blocking).unwrap();
             assert!(disk.calls(DiskCall::Read) - reads <= 2, "{mode:?}, {seed}");
             log.close().unwrap();
             let (log, recovered) = open(&disk, &options).unwrap();

@@ -2,9 +2,9 @@
 //! must open, hold every acknowledged entry, and hold no entry that was never written.
 
 use super::harness::*;
-use crate::log::disk::SimDisk;
-use crate::log::disk::sim::{CrashMode, DiskCall, Fault};
-use crate::log::{Log, LogError, LogOptions};
+use crate::disk::SimDisk;
+use crate::disk::sim::{CrashMode, DiskCall, Fault};
+use crate::{Log, LogError, LogOptions};
 use duramen_model::{Chance, Offset, RaftIndex};
 
 /// The result of running a test workload on a log. It is an error if the simulated machine crashed during the run.

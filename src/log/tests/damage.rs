@@ -1,10 +1,10 @@
 //! Tests how the log recovers from files that are truncated, bit-flipped, zeroed, swapped or mixed up.
 
 use super::harness::*;
-use crate::log::LogOptions;
-use crate::log::control::{InjectedLogBug, with_injected};
-use crate::log::disk::SimDisk;
-use crate::log::segment::SegmentFileKind;
+use crate::LogOptions;
+use crate::control::{InjectedLogBug, with_injected};
+use crate::disk::SimDisk;
+use crate::segment::SegmentFileKind;
 use duramen_model::{Chance, ManualClock, Offset, Timestamp};
 
 /// Builds the files of a log with one segment. Each entry is synced separately, and the log is not closed cleanly.

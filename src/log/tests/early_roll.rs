@@ -1,8 +1,8 @@
 //! Tests that segments are rolled early when the log's retention size is small.
 
 use super::harness::{data, internal, open, small, value};
-use crate::log::disk::SimDisk;
-use crate::log::{Log, LogOptions};
+use crate::disk::SimDisk;
+use crate::{Log, LogOptions};
 
 const ROLL_BYTES: u64 = 1000;
 

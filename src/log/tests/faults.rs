@@ -1,11 +1,11 @@
 //! Tests of how the log handles failed disk operations, a full disk, and reads that return corrupt data.
 
 use super::harness::*;
-use crate::log::control::{InjectedLogBug, with_injected};
-use crate::log::disk::sim::{CrashMode, DiskCall, Errno, Fault, ReadDamage};
-use crate::log::disk::{Disk, SimDisk};
-use crate::log::segment::SegmentFileKind;
-use crate::log::{Log, LogError, LogOptions, ReadMode, ReadOutcome};
+use crate::control::{InjectedLogBug, with_injected};
+use crate::disk::sim::{CrashMode, DiskCall, Errno, Fault, ReadDamage};
+use crate::disk::{Disk, SimDisk};
+use crate::segment::SegmentFileKind;
+use crate::{Log, LogError, LogOptions, ReadMode, ReadOutcome};
 use duramen_model::{Disposition, Offset, RaftIndex};
 use std::time::Duration;
 
@@ -437,7 +437,7 @@ fn a_reader_that_ignores_checksums_is_caught() {
 }
 
 fn read_all_unchecked(log: &Log) -> Vec<Option<Vec<u8>>> {
-    use crate::log::batch::{BatchLimits, records};
+    use crate::batch::{BatchLimits, records};
     let read = log.view().read(Offset(0), Offset(3), 1 << 20, ReadMode::Blocking).unwrap();
     let ReadOutcome::Chunk(chunk) = read else { panic!("{read:?}") };
     records(chunk.batches, BatchLimits::default())

@@ -1,9 +1,9 @@
 //! Tests of logs that have more segments than their disk's cache keeps open.
 
 use super::harness::{ExpectedLogState, clock, directory, open_on, small, store_path};
-use crate::log::disk::sim::DiskCall;
-use crate::log::disk::{Disk, FileCachingDisk, SimDisk};
-use crate::log::{Log, LogError, ReadMode, ReadOutcome, ResetTo};
+use crate::disk::sim::DiskCall;
+use crate::disk::{Disk, FileCachingDisk, SimDisk};
+use crate::{Log, LogError, ReadMode, ReadOutcome, ResetTo};
 use duramen_model::{Offset, RaftIndex, Term};
 use std::sync::Arc;
 

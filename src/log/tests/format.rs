@@ -2,11 +2,11 @@
 //! metadata files and the offline inspection tools.
 
 use super::harness::*;
-use crate::log::batch;
-use crate::log::disk::{Disk, SimDisk};
-use crate::log::inspect::{self, Tail};
-use crate::log::stable;
-use crate::log::{Entry, EntryPayload, LogError};
+use crate::batch;
+use crate::disk::{Disk, SimDisk};
+use crate::inspect::{self, Tail};
+use crate::stable;
+use crate::{Entry, EntryPayload, LogError};
 use duramen_model::{Offset, RaftIndex, Record, Term, Timestamp};
 use std::fmt::Write;
 use std::path::Path;
@@ -136,7 +136,7 @@ fn stable_file() -> (SimDisk, &'static Path) {
 
 #[test]
 fn a_stable_file_is_read_back_and_replaced_whole() {
-    use crate::log::disk::sim::CrashMode;
+    use crate::disk::sim::CrashMode;
     let (disk, path) = stable_file();
     let read = |disk: &SimDisk| stable::read(disk, path, MAGIC, 3).unwrap();
     assert_eq!(read(&disk), (3, b"term 7, voted for 1".to_vec()));

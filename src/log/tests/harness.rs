@@ -1,9 +1,9 @@
 //! Helpers for the log's tests: small logs on simulated disks, unique record values, and a model of which entries must
 //! or may survive a crash.
 
-use crate::log::batch::{self, BatchBuilder, BatchLimits, ValidBatches};
-use crate::log::disk::{Disk, SimDisk};
-use crate::log::{
+use crate::batch::{self, BatchBuilder, BatchLimits, ValidBatches};
+use crate::disk::{Disk, SimDisk};
+use crate::{
     Entry, EntryPayload, Log, LogError, LogOptions, LogView, ReadMode, ReadOutcome, Recovered,
     ResetTo,
 };

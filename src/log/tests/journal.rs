@@ -1,11 +1,11 @@
 //! Tests several logs that share a journal on a simulated disk, with power cuts, failing disk calls and damaged files.
 
 use super::harness::{clock, data, small, value};
-use crate::log::control::{InjectedLogBug, with_injected};
-use crate::log::disk::sim::{CrashMode, DiskCall, Errno, Fault};
-use crate::log::disk::{Disk, SimDisk};
-use crate::log::journal::{Journal, JournalFiles, JournalOptions, JournalTrouble, LogKey};
-use crate::log::{Entry, EntryPayload, Log, LogError, ResetTo, batch};
+use crate::control::{InjectedLogBug, with_injected};
+use crate::disk::sim::{CrashMode, DiskCall, Errno, Fault};
+use crate::disk::{Disk, SimDisk};
+use crate::journal::{Journal, JournalFiles, JournalOptions, JournalTrouble, LogKey};
+use crate::{Entry, EntryPayload, Log, LogError, ResetTo, batch};
 use duramen_model::{Offset, RaftIndex, Term};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

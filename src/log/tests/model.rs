@@ -3,9 +3,9 @@
 
 use super::by_index::check_by_index;
 use super::harness::*;
-use crate::log::disk::SimDisk;
-use crate::log::disk::sim::CrashMode;
-use crate::log::{Log, LogOptions, ResetTo};
+use crate::disk::SimDisk;
+use crate::disk::sim::CrashMode;
+use crate::{Log, LogOptions, ResetTo};
 use duramen_model::{Offset, RaftIndex, Term};
 use proptest::prelude::*;
 

@@ -1,11 +1,11 @@
 //! Tests of reads that return only some of the batches in a log frame.
 
 use super::harness::*;
-use crate::log::batch::{self, PREFIX_BYTES};
-use crate::log::disk::SimDisk;
-use crate::log::disk::sim::DiskCall;
-use crate::log::frame::HEADER_BYTES;
-use crate::log::{Chunk, Entry, EntryPayload, Log, LogError, LogOptions, ReadMode, ReadOutcome};
+use crate::batch::{self, PREFIX_BYTES};
+use crate::disk::SimDisk;
+use crate::disk::sim::DiskCall;
+use crate::frame::HEADER_BYTES;
+use crate::{Chunk, Entry, EntryPayload, Log, LogError, LogOptions, ReadMode, ReadOutcome};
 use duramen_model::{Chance, Offset, RaftIndex, Term};
 
 /// Builds a log in which `frames[i][j]` describes batch `j` of frame `i`. Every batch has two records, and the number

@@ -1,9 +1,9 @@
 //! Tests which writes extend a file with zeros. Every zero is later overwritten, so it costs disk bandwidth.
 
 use super::harness::{data, open, value};
-use crate::log::disk::{Disk, SimDisk};
-use crate::log::journal::{Journal, JournalOptions, LogKey};
-use crate::log::{Entry, Log, LogOptions};
+use crate::disk::{Disk, SimDisk};
+use crate::journal::{Journal, JournalOptions, LogKey};
+use crate::{Entry, Log, LogOptions};
 use std::path::Path;
 use std::sync::Arc;
 

@@ -2,10 +2,10 @@
 
 use super::by_index::check_by_index;
 use super::harness::*;
-use crate::log::control::{InjectedLogBug, with_injected};
-use crate::log::disk::SimDisk;
-use crate::log::disk::sim::{CrashMode, DiskCall, Fault};
-use crate::log::{Log, LogError, LogOptions, ResetTo};
+use crate::control::{InjectedLogBug, with_injected};
+use crate::disk::SimDisk;
+use crate::disk::sim::{CrashMode, DiskCall, Fault};
+use crate::{Log, LogError, LogOptions, ResetTo};
 use duramen_model::{Offset, RaftIndex, Term};
 
 fn to(index: u64, term: u64, offset: u64) -> ResetTo {

@@ -2,10 +2,10 @@
 
 use super::crash::{AckPolicy, workload};
 use super::harness::*;
-use crate::log::Log;
-use crate::log::disk::sim::DiskCall;
-use crate::log::disk::sim::{CrashMode, Errno, Fault};
-use crate::log::disk::{Disk, DiskFile, Map, SimDisk, write_all};
+use crate::Log;
+use crate::disk::sim::DiskCall;
+use crate::disk::sim::{CrashMode, Errno, Fault};
+use crate::disk::{Disk, DiskFile, Map, SimDisk, write_all};
 use duramen_model::Chance;
 use parking_lot::Mutex;
 use std::io::{self, IoSlice};

@@ -2,11 +2,11 @@
 //! clients leave that field unset, and older releases stored and indexed it without correcting it.
 
 use super::harness::*;
-use crate::log::batch::{self, BatchLimits, ValidBatches};
-use crate::log::disk::sim::{CrashMode, DiskCall};
-use crate::log::disk::{Disk, SimDisk};
-use crate::log::segment::{SegmentFileKind, TIME_MAGIC, TIME_VERSION};
-use crate::log::{Entry, EntryPayload, Log, LogOptions, frame, stable};
+use crate::batch::{self, BatchLimits, ValidBatches};
+use crate::disk::sim::{CrashMode, DiskCall};
+use crate::disk::{Disk, SimDisk};
+use crate::segment::{SegmentFileKind, TIME_MAGIC, TIME_VERSION};
+use crate::{Entry, EntryPayload, Log, LogOptions, frame, stable};
 use bytes::Bytes;
 use duramen_model::{ManualClock, Offset, RaftIndex, Term, Timestamp};
 use std::path::Path;

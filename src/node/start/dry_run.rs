@@ -1,21 +1,21 @@
 //! A dry run of a node's startup. It reads the same files with the same functions as a real one, but changes nothing.
 
 use super::check_controller_directory;
-use crate::clustering::advertise::expected_rpc_address;
-use crate::clustering::peers::KnownMembers;
-use crate::log::disk::RealDisk;
 use crate::node::Node;
 use crate::ports::dns;
-use crate::recovery::eviction;
-use crate::replicas::partition::log_options;
-use crate::security;
-use crate::security::certificates::NodeCertificates;
-use crate::tree::NodeError;
+use duramen_backup::recovery::eviction;
+use duramen_log::disk::RealDisk;
 use duramen_model::{Clock, NodeId, SystemClock};
 use duramen_ops::data_dir::{
     Cluster, DataDirError, check_ownership, inspect, inspect_ignoring_lock,
 };
 use duramen_ops::settings::Settings;
+use duramen_runtime::clustering::advertise::expected_rpc_address;
+use duramen_runtime::clustering::peers::KnownMembers;
+use duramen_runtime::replicas::partition::log_options;
+use duramen_runtime::security;
+use duramen_runtime::security::certificates::NodeCertificates;
+use duramen_runtime::tree::NodeError;
 use slog::{Logger, o, warn};
 use std::sync::Arc;
 

@@ -1,29 +1,29 @@
 //! Builds the APIs that front ends call, and starts the front ends.
 
 use super::NodeStartupDeps;
-use crate::clustering::ClusterComponents;
-use crate::clustering::membership::advertised_rpc;
-use crate::clustering::usage::PartitionUsageMeter;
 use crate::diagnosis::health::HealthCheck;
-use crate::integrity::IntegrityCheckService;
 use crate::metrics::NodeMetrics;
 use crate::ports::{BoundListenerSockets, FrontendDeps, guard};
-use crate::replicas::compaction::NodeCompactionService;
-use crate::replicas::offset_lookup::PartitionOffsetLookup;
-use crate::replicas::topics::NodeTopicService;
-use crate::replicas::{tombstones, topic_settings};
-use crate::transactions::coordinator::LocalTransactionCoordinators;
-use crate::tree::supervisor;
 use duramen_admin::grpc::AdminService;
 use duramen_api::end_offsets::EndOffsetsApi;
 use duramen_api::readiness::NodeInfo;
 use duramen_api::topics::Topics;
+use duramen_cluster::peers::forward::ProduceForwarder;
+use duramen_cluster::route::PartitionRouter;
+use duramen_cluster::storage::compaction::CompactionApi;
+use duramen_cluster::storage::integrity::IntegrityApi;
 use duramen_frontends::grpc::{GroupsServiceDeps, PeerService, PeerServiceDeps};
-use duramen_frontends::net::quota::ClientQuotaEnforcer;
-use duramen_frontends::peers::forward::ProduceForwarder;
-use duramen_frontends::route::PartitionRouter;
-use duramen_frontends::storage::compaction::CompactionApi;
-use duramen_frontends::storage::integrity::IntegrityApi;
+use duramen_net::quota::ClientQuotaEnforcer;
+use duramen_runtime::clustering::ClusterComponents;
+use duramen_runtime::clustering::membership::advertised_rpc;
+use duramen_runtime::clustering::usage::PartitionUsageMeter;
+use duramen_runtime::integrity::IntegrityCheckService;
+use duramen_runtime::replicas::compaction::NodeCompactionService;
+use duramen_runtime::replicas::offset_lookup::PartitionOffsetLookup;
+use duramen_runtime::replicas::topics::NodeTopicService;
+use duramen_runtime::replicas::{tombstones, topic_settings};
+use duramen_runtime::transactions::coordinator::LocalTransactionCoordinators;
+use duramen_runtime::tree::supervisor;
 use duramen_supervision::{Exhausted, Order, Strategy, SupervisorSpec};
 use std::sync::Arc;
 

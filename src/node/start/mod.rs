@@ -9,60 +9,41 @@ mod services;
 mod tests;
 
 use super::{ClusterView, MirrorPlan, Node, Surroundings, housekeeping};
-use crate::actors::compactor::Compactor;
-use crate::actors::groups::Groups;
-use crate::actors::log::IoPool;
-use crate::actors::log::history::NodeHistoryState;
-use crate::actors::membership::fallback_addresses;
-use crate::actors::replicator::Peers;
-use crate::actors::tiering::SharedObjectStoreHandle;
-use crate::clustering::handover::ShutdownLeadershipTransfer;
-use crate::clustering::membership::advertised_rpc;
-use crate::clustering::peers::PeerEvidence;
-use crate::clustering::{ClusterComponents, advertise};
 use crate::diagnosis::alerts::AlertEvaluator;
 use crate::diagnosis::condition::{NodeConditionMonitor, clock_error};
 use crate::diagnosis::explainer::{NodeDiagnosticsCollector, NodeLogLevelControl};
 use crate::diagnosis::health::HealthCheck;
 use crate::diagnosis::observer::NodeObservabilityService;
-use crate::hosting::groups::metrics::GroupMetrics;
-use crate::integrity::IntegrityChecker;
-use crate::log::SpaceAccount;
-use crate::log::disk::{Disk, DiskWriteStallTracker, StallTrackingDisk};
 use crate::metrics::space::DiskSpaceMonitor;
 use crate::metrics::{NodeMetrics, instruments, open_files};
-use crate::mirror;
-use crate::mirror::{MirrorProgressTracker, ReadOnlyMirrorCatalogue, TopicMirrorTask};
-use crate::partition::entry_memory::EntryMemory;
-use crate::partition::peers::PeerPost;
-use crate::partition::table::IndexMemory;
 use crate::ports::limits::NodeWideRequestLimits;
 use crate::ports::{
     BoundListenerSockets, FrontendDeps, FrontendPortDefinition, InjectedFrontendFaults,
     RunningFrontendPorts,
 };
-use crate::recovery::eviction;
-use crate::replicas::group_health::RaftGroupHealth;
-use crate::replicas::partition::{SharedReplicaDeps, log_options};
-use crate::replicas::shards::NodeShardThreads;
-use crate::replicas::startup_sync::StartupSync;
-use crate::replicas::topics::NodeTopicService;
-use crate::replicas::uploads::RestoreStagingArea;
-use crate::replicas::{LocalReplicaRegistry, Partitions, journal, plugins, reconcile, rollback};
-use crate::security::audit::{AuditLogCopier, report_truncated_log};
-use crate::security::certificates::NodeCertificates;
-use crate::security::{AccessControlManager, peer_proof};
-use crate::tree::{NodeError, supervisor};
 use arc_swap::ArcSwapOption;
+use duramen_actors::compactor::Compactor;
+use duramen_actors::groups::Groups;
+use duramen_actors::log::IoPool;
+use duramen_actors::log::history::NodeHistoryState;
+use duramen_actors::membership::fallback_addresses;
+use duramen_actors::partition::entry_memory::EntryMemory;
+use duramen_actors::partition::peers::PeerPost;
+use duramen_actors::partition::table::IndexMemory;
+use duramen_actors::replicator::Peers;
+use duramen_actors::tiering::SharedObjectStoreHandle;
 use duramen_api::control::ControlApi;
 use duramen_api::live::LiveCluster;
 use duramen_api::observe::{LogLevelControl, ObserveApi};
 use duramen_api::presence::PresenceBoard;
+use duramen_backup::recovery::eviction;
+use duramen_cluster::peers::connection_pool::PeerConnectionPool;
 use duramen_frontends::dns::DnsFaults;
 use duramen_frontends::kafka::KafkaFaults;
-use duramen_frontends::peers::connection_pool::PeerConnectionPool;
 use duramen_guards::tls::{ExpectedServer, Tls};
 use duramen_guards::{OpenFiles, chance_of_machine};
+use duramen_log::SpaceAccount;
+use duramen_log::disk::{Disk, DiskWriteStallTracker, StallTrackingDisk};
 use duramen_model::Clock;
 use duramen_model::Durability;
 use duramen_observe::metrics::MetricsSource;
@@ -73,6 +54,27 @@ use duramen_ops::data_dir::{self, DataDir, DataDirError};
 use duramen_ops::logger::LogControl;
 use duramen_ops::settings::Settings;
 use duramen_ops::telemetry::TelemetryExporterHandle;
+use duramen_runtime::clustering::handover::ShutdownLeadershipTransfer;
+use duramen_runtime::clustering::membership::advertised_rpc;
+use duramen_runtime::clustering::peers::PeerEvidence;
+use duramen_runtime::clustering::{ClusterComponents, advertise};
+use duramen_runtime::hosting::groups::metrics::GroupMetrics;
+use duramen_runtime::integrity::IntegrityChecker;
+use duramen_runtime::mirror;
+use duramen_runtime::mirror::{MirrorProgressTracker, ReadOnlyMirrorCatalogue, TopicMirrorTask};
+use duramen_runtime::replicas::group_health::RaftGroupHealth;
+use duramen_runtime::replicas::partition::{SharedReplicaDeps, log_options};
+use duramen_runtime::replicas::shards::NodeShardThreads;
+use duramen_runtime::replicas::startup_sync::StartupSync;
+use duramen_runtime::replicas::topics::NodeTopicService;
+use duramen_runtime::replicas::uploads::RestoreStagingArea;
+use duramen_runtime::replicas::{
+    LocalReplicaRegistry, Partitions, journal, plugins, reconcile, rollback,
+};
+use duramen_runtime::security::audit::{AuditLogCopier, report_truncated_log};
+use duramen_runtime::security::certificates::NodeCertificates;
+use duramen_runtime::security::{AccessControlManager, peer_proof};
+use duramen_runtime::tree::{NodeError, supervisor};
 use duramen_supervision::{Environment, Exhausted, Strategy, Supervisor, TreeHandle};
 use slog::{Logger, info, o};
 use std::net::SocketAddr;
@@ -226,7 +228,7 @@ impl NodeStartupDeps {
         if settings.log.durability != Durability::Os && !data_dir.keeps_names() {
             let reason = "its file system cannot sync directories (shared folders, 9p and old CIFS), so \
                           a power cut could lose records: use a local disk, or pass --durability os";
-            return Err(crate::log::LogError::InvalidOption {
+            return Err(duramen_log::LogError::InvalidOption {
                 field: "data_dir",
                 reason: reason.into(),
             }
@@ -236,7 +238,7 @@ impl NodeStartupDeps {
         eviction::check_directory(&*surroundings.disk, &settings.data_dir)?;
         check_controller_directory(&*surroundings.disk, &settings.data_dir, data_dir.cluster())?;
         let has_peers = mirrored.is_none() && dry_run::has_peers(settings, data_dir.cluster());
-        crate::security::start::check(settings, has_peers)?;
+        duramen_runtime::security::start::check(settings, has_peers)?;
         let actor_logger = surroundings.logger.new(o!("actor" => "node"));
         let certificates = NodeCertificates::open(
             settings,
@@ -277,9 +279,9 @@ impl NodeStartupDeps {
         let rpc_addr = ports.addr("rpc").unwrap_or(settings.rpc.addr);
         let mut settings =
             advertise::with_advertised_addresses(settings, rpc_addr, &ports.addresses(), &own);
-        let memory = crate::memory::budget(&settings);
+        let memory = duramen_runtime::memory::budget(&settings);
         settings.kafka.connections_max =
-            crate::memory::kafka_connections_max(&settings, &memory, open_files::limit());
+            duramen_runtime::memory::kafka_connections_max(&settings, &memory, open_files::limit());
         let settings = Arc::new(settings);
         let (instruments, telemetry) = instruments::make(&settings, &data_dir, &clock, &logger)?;
         let hub = new_hub(&settings, &logger, log_control.clone());
@@ -616,7 +618,7 @@ impl NodeStartupDeps {
             groups: Arc::new(GroupMetrics::new(Arc::clone(&self.clock))),
             queue: Arc::default(),
             transactions: Arc::default(),
-            backup: crate::backup::node::LastBackupTimeFile::load(
+            backup: duramen_backup::node::LastBackupTimeFile::load(
                 &self.partition_context,
                 &self.clock,
             ),

@@ -1,18 +1,18 @@
 //! Lets `duramen segment verify` check a data directory as a starting node would. These checks do not cover the
 //! contents of the logs. They block on disk I/O and modify nothing.
 
-pub use crate::replicas::files::{CONTROLLER, PARTITIONS};
+pub use duramen_runtime::replicas::files::{CONTROLLER, PARTITIONS};
 
 use super::check_controller_directory;
-use crate::clustering::peers::KnownMembers;
-use crate::log::disk::{Disk, RealDisk};
-use crate::log::{LogError, stable};
-use crate::raft::{
-    HARD_STATE_FILE, HARD_STATE_LOST, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState,
-};
-use crate::replicas::files::ReplicaIdentityFile;
+use duramen_log::disk::{Disk, RealDisk};
+use duramen_log::{LogError, stable};
 use duramen_model::ReplicaId;
 use duramen_ops::data_dir::{DataDirError, read_cluster_and_replicas};
+use duramen_raft::{
+    HARD_STATE_FILE, HARD_STATE_LOST, HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState,
+};
+use duramen_runtime::clustering::peers::KnownMembers;
+use duramen_runtime::replicas::files::ReplicaIdentityFile;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 

@@ -2,12 +2,12 @@
 //! untrusted, because it comes from an object store that others can write to.
 
 use super::{choice, of_kind};
-use crate::backup::kafka::committed::extract_committed;
-use crate::backup::kafka::properties;
-use crate::backup::sample::sample;
-use crate::backup::unfinished::{NewlyUploadedPartitionFiles, UploadCheckpoint};
-use crate::backup::{Manifest, Partition};
-use crate::log::batch::{self, BatchBuilder, BatchHeader, BatchLimits};
+use duramen_backup::kafka::committed::extract_committed;
+use duramen_backup::kafka::properties;
+use duramen_backup::sample::sample;
+use duramen_backup::unfinished::{NewlyUploadedPartitionFiles, UploadCheckpoint};
+use duramen_backup::{Manifest, Partition};
+use duramen_log::batch::{self, BatchBuilder, BatchHeader, BatchLimits};
 use duramen_model::{Offset, Record, Timestamp};
 use std::path::{Component, Path};
 

@@ -1,11 +1,11 @@
 //! Fuzzes the validation and decoding of clients' record batches, with all compression codecs.
 
 use super::MIB;
-use crate::log::batch::{
+use bytes::Bytes;
+use duramen_log::batch::{
     BatchBuilder, BatchError, BatchLimits, Compression, HEADER_BYTES, PREFIX_BYTES, ValidBatches,
     batches, receive, records, validate, verify_crc,
 };
-use bytes::Bytes;
 use duramen_model::{Header, Offset, Record, Timestamp};
 
 /// Limits that are small enough for a decompression bomb to exceed.

@@ -1,11 +1,11 @@
 //! Fuzzes the reading of cold files, in both the batch and the row format, and of the list of cold files.
 
-use crate::log::batch::{self, BatchBuilder, DecompressedBatch};
-use crate::log::cold::{ColdFileBlockIndex, ColdFileReader, ColdList};
-use crate::log::disk::{Disk, SimDisk};
-use crate::log::{LogError, ReadMode, ReadOutcome};
-use crate::tiering::PartitionObjectListing;
 use bytes::{BufMut, Bytes};
+use duramen_history::objects::PartitionObjectListing;
+use duramen_log::batch::{self, BatchBuilder, DecompressedBatch};
+use duramen_log::cold::{ColdFileBlockIndex, ColdFileReader, ColdList};
+use duramen_log::disk::{Disk, SimDisk};
+use duramen_log::{LogError, ReadMode, ReadOutcome};
 use duramen_model::{Offset, Timestamp};
 use std::path::Path;
 

@@ -1,9 +1,9 @@
 //! A valid reference log on a simulated disk, and the code that turns a fuzz input into edits of that log's files.
 
-use crate::log::batch::BatchBuilder;
-use crate::log::disk::{Disk, SimDisk};
-use crate::log::{Entry, EntryPayload, Log, LogError, LogOptions, Recovered, stable};
 use bytes::Bytes;
+use duramen_log::batch::BatchBuilder;
+use duramen_log::disk::{Disk, SimDisk};
+use duramen_log::{Entry, EntryPayload, Log, LogError, LogOptions, Recovered, stable};
 use duramen_model::{ManualClock, Offset, RaftIndex, Record, Term, Timestamp};
 use std::collections::BTreeMap;
 use std::path::Path;

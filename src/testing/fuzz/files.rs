@@ -1,14 +1,14 @@
 //! Fuzzes the small files of a node: votes, the producers' checkpoint, the metadata files of its data directory, and
 //! the audit log's lines.
 
-use crate::history::ClosingTimes;
-use crate::log::disk::{Disk, SimDisk};
-use crate::log::producers::{self, ProducerTable};
-use crate::log::{LogError, stable};
-use crate::raft::{HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState, Membership};
+use duramen_history::ClosingTimes;
+use duramen_log::disk::{Disk, SimDisk};
+use duramen_log::producers::{self, ProducerTable};
+use duramen_log::{LogError, stable};
 use duramen_metadata::access::{AuditEntry, AuditHashChain, verify_line};
 use duramen_model::{NodeId, RaftIndex, ReplicaId, Term};
 use duramen_ops::data_dir::{Cluster, MirrorOf, Replicas};
+use duramen_raft::{HARD_STATE_MAGIC, HARD_STATE_VERSION, HardState, Membership};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::path::Path;

@@ -1,9 +1,9 @@
 //! Fuzzes the decoding of frames, the on-disk form of Raft entries.
 
-use crate::log::batch::{BatchBuilder, PREFIX_BYTES, batches, stamp};
-use crate::log::frame::{FrameFault, FrameHeader, FrameKind, HEADER_BYTES, VERSION, verify};
 use bytes::Bytes;
 use crc32c::{crc32c, crc32c_append};
+use duramen_log::batch::{BatchBuilder, PREFIX_BYTES, batches, stamp};
+use duramen_log::frame::{FrameFault, FrameHeader, FrameKind, HEADER_BYTES, VERSION, verify};
 use duramen_model::{Offset, Record, Timestamp};
 
 pub(super) fn run(bytes: &[u8]) {

@@ -1,11 +1,11 @@
 //! Fuzzes the reading and replay of the journal. The input is written to a journal file after a header with valid
 //! checksums, so that it reaches the entry parser. The same input is also parsed as the list of journal files.
 
-use crate::log::batch::BatchBuilder;
-use crate::log::disk::{Disk, SimDisk};
-use crate::log::journal::{Journal, JournalFiles, JournalOptions, LogKey};
-use crate::log::{Entry, EntryPayload, Log, LogOptions, stable};
 use crc32c::crc32c;
+use duramen_log::batch::BatchBuilder;
+use duramen_log::disk::{Disk, SimDisk};
+use duramen_log::journal::{Journal, JournalFiles, JournalOptions, LogKey};
+use duramen_log::{Entry, EntryPayload, Log, LogOptions, stable};
 use duramen_model::{ManualClock, RaftIndex, Record, Term, Timestamp};
 use std::path::Path;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ const DATA_DIR: &str = "/data";
 const FILE: &str = "/data/journal/0.journal";
 const SIMULATED: &str = "a simulated disk without faults";
 
-fn open_log(disk: &SimDisk) -> (Log, crate::log::Recovered) {
+fn open_log(disk: &SimDisk) -> (Log, duramen_log::Recovered) {
     let clock = Arc::new(ManualClock::at(Timestamp(0)));
     let options = LogOptions { zero_ahead_bytes: 0, ..LogOptions::default() };
     Log::open(Arc::new(disk.clone()), clock, Path::new("/data/log"), options, &mut |_, _| {})

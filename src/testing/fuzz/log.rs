@@ -5,10 +5,10 @@ use super::disk::{
     CHECKPOINTED, FilesByName, MutatedLogFiles, apply_edits, directory, disk_of, entry, files_of,
     first_at, open, reference_log,
 };
-use crate::log::batch::{BatchLimits, records};
-use crate::log::disk::SimDisk;
-use crate::log::frame::{FrameKind, HEADER_BYTES, verify};
-use crate::log::{Log, LogError, LogView, ReadMode, ReadOutcome, inspect};
+use duramen_log::batch::{BatchLimits, records};
+use duramen_log::disk::SimDisk;
+use duramen_log::frame::{FrameKind, HEADER_BYTES, verify};
+use duramen_log::{Log, LogError, LogView, ReadMode, ReadOutcome, inspect};
 use duramen_model::{Offset, RaftIndex, Record, Timestamp};
 use std::sync::Arc;
 

@@ -1,17 +1,17 @@
 //! Fuzzes the bounds check, decoding and conversion of messages from other nodes. Also fuzzes the state in Raft
 //! snapshots, which consists of the producer table and the list of cold files.
 
-use crate::actors::raft::snapshots;
-use crate::log::batch::{BatchFacts, BatchKind, ProducerBatch};
-use crate::log::cold::ColdList;
-use crate::log::producers::{ProducerTable, read_snapshot_state, snapshot_state};
 use bytes::Bytes;
+use duramen_actors::raft::snapshots;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::{
     MessageBoundsError, SizeLimitedPeerMessage, commit_from_pb, commit_to_pb, message_from_pb,
     message_to_pb, wire_bytes,
 };
 use duramen_frontends::grpc::peer_condition::apply_status_change;
+use duramen_log::batch::{BatchFacts, BatchKind, ProducerBatch};
+use duramen_log::cold::ColdList;
+use duramen_log::producers::{ProducerTable, read_snapshot_state, snapshot_state};
 use duramen_metadata::cluster::view::NodeStatusReport;
 use duramen_model::{
     GroupId, NodeId, Offset, PeerEntry, PeerKind, PeerMessage, PeerPayload, PeerSnapshot,

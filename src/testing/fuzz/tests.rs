@@ -1,6 +1,6 @@
 use super::disk::reference_log;
 use super::log::{edit, index, recovery};
-use crate::log::control::{InjectedLogBug, with_injected};
+use duramen_log::control::{InjectedLogBug, with_injected};
 use std::panic::catch_unwind;
 
 /// Returns whether a target detects an injected bug with any of the inputs. Without the bug, all inputs must pass.

@@ -2,11 +2,11 @@
 
 use super::ledger::{Ledger, LoadRecordId};
 use super::{LoadGeneratorTarget, LoadPlan};
-use crate::log::batch::{self, BatchBuilder, BatchLimits};
 use bytes::Bytes;
 use duramen_client::{
     Client, ClientError, ClientOptions, Consistency, FetchOptions, Position, Refusal, Target,
 };
+use duramen_log::batch::{self, BatchBuilder, BatchLimits};
 use duramen_model::{Clock, Offset, SystemClock, Timestamp};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};

@@ -7,8 +7,8 @@ use crate::frontends::kafka_groups::metadata;
 use crate::harness::binary::{http, run};
 use duramen::testing::{block_on, until};
 use duramen_client::wire::pb::duramen::v1::change_access_request::Change;
-use duramen_frontends::net::authenticator::START_HOLD_MAX;
 use duramen_model::AUDIT_TOPIC;
+use duramen_net::authenticator::START_HOLD_MAX;
 use std::time::Instant;
 
 #[test]

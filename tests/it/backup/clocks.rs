@@ -1,8 +1,8 @@
 //! A wrong clock neither changes the order of backups nor lets an incomplete backup succeed.
 
 use super::{all_whole, append, create, source};
-use duramen::backup::{self, ProgressReporter};
 use duramen::testing::{Cluster, block_on};
+use duramen_backup::{self as backup, ProgressReporter};
 use duramen_store::Store;
 use std::future::poll_fn;
 use std::pin::pin;

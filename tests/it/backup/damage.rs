@@ -3,8 +3,8 @@
 use super::command::backup;
 use super::{all_whole, append, create, source, values};
 use crate::harness::bucket::{Bucket, Fault};
-use duramen::backup::{Manifest, ProgressReporter, ReadBack};
 use duramen::testing::{Cluster, block_on};
+use duramen_backup::{Manifest, ProgressReporter, ReadBack};
 use duramen_store::{Location, Store, StoreOptions};
 
 fn open(url: &str) -> Store {
@@ -69,6 +69,6 @@ fn a_backup_that_fails_its_verification_does_not_count() {
     });
     let mut source = source(&cluster);
     source.run.read_back = ReadBack::All;
-    block_on(duramen::backup::create(&store, &source, &ProgressReporter::default())).unwrap_err();
+    block_on(duramen_backup::create(&store, &source, &ProgressReporter::default())).unwrap_err();
     assert!(all_whole(&store).is_empty());
 }

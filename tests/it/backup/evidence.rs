@@ -4,11 +4,11 @@ use super::{all_whole, append, create, source, values};
 use crate::harness::binary::run;
 use crate::harness::bucket::{Bucket, Fault};
 use bytes::Bytes;
-use duramen::backup::{
-    self, BackupError, ClusterBackupOptions, LEASE, LatestBackupDownloader, Manifest,
+use duramen::testing::{Cluster, block_on};
+use duramen_backup::{
+    self as backup, BackupError, ClusterBackupOptions, LEASE, LatestBackupDownloader, Manifest,
     ProgressReporter,
 };
-use duramen::testing::{Cluster, block_on};
 use duramen_store::{Location, Store, StoreOptions};
 use std::time::Duration;
 

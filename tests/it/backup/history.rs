@@ -1,9 +1,9 @@
 // An incremental backup shares files only while the partition has their records.
 
 use super::{append, create, values};
-use duramen::backup;
 use duramen::testing::{Cluster, block_on, until_ok};
 use duramen_api::partition::PartitionApi;
+use duramen_backup as backup;
 use duramen_model::{Record, Timestamp};
 use duramen_store::Store;
 use std::path::Path;

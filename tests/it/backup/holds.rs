@@ -3,10 +3,10 @@
 use super::{append, create, create_around, create_compacted, source, try_create, values};
 use crate::frontends::kafka::Client as Kafka;
 use crate::frontends::kafka_transactions::Producer;
-use duramen::backup::{self, ProgressReporter};
 use duramen::log::disk::SimDisk;
 use duramen::testing::{Cluster, block_on, until, until_ok};
 use duramen_api::partition::PartitionApi;
+use duramen_backup::{self as backup, ProgressReporter};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::cluster::Command;
 use duramen_model::{Offset, Record, Timestamp, TopicName};

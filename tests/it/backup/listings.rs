@@ -3,10 +3,10 @@
 use super::{all_whole, append, create, create_around, source, values};
 use crate::harness::bucket::{Bucket, Fault};
 use bytes::Bytes;
-use duramen::backup::{self, LEASE, VerifyDepth};
 use duramen::testing::{Cluster, block_on};
-use duramen::tiering::partition_prefix;
-use duramen::tiering::{list_again, list_objects};
+use duramen_backup::{self as backup, LEASE, VerifyDepth};
+use duramen_history::objects::partition_prefix;
+use duramen_history::objects::{list_again, list_objects};
 use duramen_model::{GroupId, Offset, TopicId};
 
 /// From now on listings lack the keys that contain this.

@@ -16,12 +16,12 @@ mod standby;
 mod store;
 
 use crate::harness::PATIENCE;
-use duramen::backup::{
-    self, BackupError, ClusterBackupOptions, Manifest, ProgressReporter, VerifyDepth,
-};
 use duramen::log::batch::{self, BatchLimits};
 use duramen::testing::{Cluster, block_on, until_ok};
 use duramen_api::partition::PartitionApi;
+use duramen_backup::{
+    self as backup, BackupError, ClusterBackupOptions, Manifest, ProgressReporter, VerifyDepth,
+};
 use duramen_client::ClientOptions;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Offset, Record, Timestamp, TopicName};

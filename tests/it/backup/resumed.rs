@@ -2,8 +2,8 @@
 
 use super::{all_whole, append, create, source, values};
 use crate::harness::bucket::{Bucket, Fault};
-use duramen::backup::{self, ClusterBackupOptions, LEASE, Manifest, ProgressReporter};
 use duramen::testing::{Cluster, block_on};
+use duramen_backup::{self as backup, ClusterBackupOptions, LEASE, Manifest, ProgressReporter};
 use std::time::Duration;
 
 /// Makes a backup fail when it would store its manifest. Returns the keys of its files.

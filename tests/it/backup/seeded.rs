@@ -5,12 +5,12 @@ use super::{all_whole, append, source, values};
 use crate::harness::PATIENCE;
 use crate::harness::binary::run;
 use crate::harness::bucket::{Bucket, Fault, Request};
-use duramen::backup::restore::restore;
-use duramen::backup::{
-    self, BackupError, ClusterBackupOptions, LEASE, ProgressReporter, VerifyDepth,
-};
 use duramen::testing::{Cluster, block_on, runtime};
 use duramen_api::partition::PartitionApi;
+use duramen_backup::restore::restore;
+use duramen_backup::{
+    self as backup, BackupError, ClusterBackupOptions, LEASE, ProgressReporter, VerifyDepth,
+};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::Chance;
 use duramen_ops::settings::Value;
@@ -126,7 +126,7 @@ fn run_seed(seed: u64) {
     restore(
         (&store, &runtime()),
         newest,
-        duramen::backup::restore::RestoreScope { topics: &[], offset_gap: Default::default() },
+        duramen_backup::restore::RestoreScope { topics: &[], offset_gap: Default::default() },
         &directory,
         &|_, _| {},
     )

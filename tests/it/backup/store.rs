@@ -1,8 +1,8 @@
 // What backups leave in their store: only what is new, and nothing broken whichever step fails.
 
 use super::{all_whole, append, create, create_around, source, try_create, values};
-use duramen::backup::{self, BackupError, LEASE};
 use duramen::testing::{Cluster, block_on};
+use duramen_backup::{self as backup, BackupError, LEASE};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_store::Store;
 use std::collections::BTreeSet;

@@ -3,6 +3,7 @@
 use super::super::frontends::kafka::Client;
 use super::super::frontends::kafka_groups::{group, position, topic};
 use duramen::testing::{Cluster, block_on};
+use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_sim::{LatencyAndFaultConfig, elapsed, set_timing, simulate};
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -130,5 +131,28 @@ fn the_groups_of_a_request_are_read_together() {
         assert_quick(client, 1, &request, GROUP_ID_NOT_FOUND, |response| {
             response.groups.iter().map(|it| it.error_code).collect()
         });
+    });
+}
+
+#[test]
+fn the_keys_of_a_table_are_read_together() {
+    simulate(|| {
+        let cluster = start();
+        let client = cluster.client(1);
+        // Node 1 leads a third of the partitions, and follows the others.
+        crate::keys::create(&client, (4 * PARTITIONS, 3), crate::keys::TABLE).unwrap();
+        cluster.until_healthy();
+        cluster.until_settled();
+        let keys = (0..ITEMS).map(|number| format!("key-{number}").into());
+        let request =
+            pb::GetKeysRequest { topic: "t".into(), keys: keys.collect(), ..Default::default() };
+        let read = || block_on(client.keys().get_keys(request.clone()));
+        cluster.until("all indexes are ready", |_| read().is_ok());
+        distant_nodes();
+
+        let began_at = elapsed();
+        assert_eq!(read().unwrap().keys.len(), ITEMS);
+        let time = elapsed() - began_at;
+        assert!(time <= 10 * ROUND_TRIP, "GetKeys took {time:?}");
     });
 }

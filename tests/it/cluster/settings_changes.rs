@@ -2,8 +2,8 @@
 
 use crate::compaction::{alter, compact, keyed};
 use crate::frontends::kafka_settings::{Admin, SET};
-use duramen::actors::handle::PartitionHandle;
 use duramen::testing::{Cluster, block_on, until};
+use duramen_actors::handle::PartitionHandle;
 use duramen_api::partition::{PartitionApi, ProduceError};
 use duramen_metadata::cluster::kafka_settings;
 use duramen_model::{Durability, Offset, Record, Term, Timestamp};

@@ -231,8 +231,8 @@ fn a_paused_node_drops_a_deletion_whose_client_has_left() {
 
 #[test]
 fn a_node_stops_voting_once_a_newer_copy_of_its_directory_has_spoken() {
-    use duramen_metadata::cluster::DirectoryToken;
     use duramen_metadata::cluster::options::OptionChange;
+    use duramen_model::DirectoryToken;
     let cluster = Cluster::start(3);
     let stale = cluster.node(3);
     let node = stale.cluster().control.node().unwrap();

@@ -181,7 +181,7 @@ fn a_backup_never_has_progress_without_its_data() {
         at(&link.addr, &format!("backup create {url}"));
         let store = store.clone();
         let newest =
-            duramen::testing::block_on(async move { duramen::backup::open(&store, None).await });
+            duramen::testing::block_on(async move { duramen_backup::open(&store, None).await });
         let chain =
             newest.unwrap().of_topic(&duramen_model::TopicName::new("chain").unwrap()).unwrap();
         let ends: Vec<_> = chain.partitions.iter().map(|partition| partition.end.0).collect();

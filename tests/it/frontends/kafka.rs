@@ -14,11 +14,11 @@ use duramen_api::groups::{
 use duramen_api::partition::{PartitionApi, ProduceError, SequenceFault};
 use duramen_frontends::backend::FrontendDependencies;
 use duramen_frontends::kafka::{KafkaFrontend, KafkaLimits};
-use duramen_frontends::net::drain::{GracefulShutdownSignal, GracefulShutdownTrigger};
-use duramen_frontends::net::quota::{ClientQuotaEnforcer, QuotaLimits};
-use duramen_frontends::net::response_memory::ResponseMemory;
 use duramen_model::memory::MemoryPool;
 use duramen_model::{ManualClock, NodeId, Record, Timestamp};
+use duramen_net::drain::{GracefulShutdownSignal, GracefulShutdownTrigger};
+use duramen_net::quota::{ClientQuotaEnforcer, QuotaLimits};
+use duramen_net::response_memory::ResponseMemory;
 use duramen_observe::InvalidRequestLog;
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};

@@ -225,6 +225,29 @@ fn the_time_of_the_append_replaces_the_producers_on_every_replica() {
 }
 
 #[test]
+fn a_resource_that_a_request_names_twice_is_not_changed() {
+    let node = TestNode::start();
+    let admin = Admin(node.kafka_addr());
+    let resource = |topic| {
+        let config = whole::AlterableConfig::default().with_name(text("retention.ms"));
+        let resource = whole::AlterConfigsResource::default().with_resource_type(TOPIC);
+        resource
+            .with_resource_name(text(topic))
+            .with_configs(vec![config.with_value(Some(text("7200000")))])
+    };
+    admin.create("once", "");
+    admin.create("twice", "");
+    let request = AlterConfigsRequest::default()
+        .with_resources(["twice", "once", "twice"].map(resource).into());
+    let outcomes: Vec<_> =
+        admin.ask(1, &request).responses.iter().map(|it| outcome(it.error_code)).collect();
+    assert_eq!(outcomes, [Err(Code::InvalidRequest), Ok(()), Err(Code::InvalidRequest)]);
+    let catalogue = node.cluster().control.catalogue();
+    let is_changed = |name| !catalogue.topics.get(name).unwrap().settings.0.is_empty();
+    assert_eq!([is_changed("once"), is_changed("twice")], [true, false]);
+}
+
+#[test]
 fn a_trial_judges_a_new_topic_as_its_creation_does() {
     let node = TestNode::start();
     let admin = Admin(node.kafka_addr());

@@ -1,8 +1,8 @@
 //! A replicator's two connections, behind a proxy that makes one of them slow or silent.
 
 use super::peer_nodes::*;
-use duramen::actors::replicator::ReplicatorOptions;
 use duramen::testing::until_async;
+use duramen_actors::replicator::ReplicatorOptions;
 use duramen_client::wire::http2_settings::announces_entries;
 use duramen_sim::simulate;
 use std::time::Duration;

@@ -4,13 +4,13 @@
 use super::limits::rpc_limits;
 use super::server::Server;
 use bytes::Bytes;
-use duramen::actors::groups::Undelivered;
-use duramen::actors::replicator::{
+use duramen::node::peers::spawn_replicators;
+use duramen::testing::{PATIENCE, until_async};
+use duramen_actors::groups::Undelivered;
+use duramen_actors::partition::peers::{Outgoing, PeerPost};
+use duramen_actors::replicator::{
     PeerEvents, PeerMessageInbox, Peers, PeersParts, ReplicatorOptions,
 };
-use duramen::node::peers::spawn_replicators;
-use duramen::partition::peers::{Outgoing, PeerPost};
-use duramen::testing::{PATIENCE, until_async};
 use duramen_api::addresses::{Addresses, LocalIdentity};
 use duramen_api::control::{
     Answered, Answering, ControlApi, ControlError, Joined, KnownMember, NodeJoinRequest,

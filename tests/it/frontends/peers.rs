@@ -4,13 +4,12 @@
 use super::limits::rpc_limits;
 use super::peer_nodes::*;
 use bytes::Bytes;
-use duramen::actors::replicator::{OutboxLimits, ReplicatorOptions};
 use duramen::log::batch::BatchBuilder;
 use duramen::log::disk::RealDisk;
 use duramen::log::{Entry, EntryPayload, Log, LogOptions};
-use duramen::partition::peers::{Outgoing, PeerPost};
-use duramen::raft::Membership;
 use duramen::testing::{PATIENCE, until_async};
+use duramen_actors::partition::peers::{Outgoing, PeerPost};
+use duramen_actors::replicator::{OutboxLimits, ReplicatorOptions};
 use duramen_api::addresses::{Addresses, LocalIdentity, MemberState, NodeLocation};
 use duramen_api::control::ControlApi;
 use duramen_api::presence::{PresenceBoard, Present, Seen};
@@ -23,6 +22,7 @@ use duramen_model::{
     CommitNotice, GroupId, PeerEntry, PeerKind, PeerMessage, PeerPayload, RaftIndex, Record,
     ReplicaId, SystemClock, Term, Timestamp,
 };
+use duramen_raft::Membership;
 use duramen_sim::simulate;
 use duramen_supervision::Fault;
 use std::collections::BTreeMap;

@@ -7,8 +7,8 @@ use duramen::testing::until_async;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::grpc::RpcLimits;
 use duramen_frontends::http::HttpLimits;
-use duramen_frontends::net::response_memory::ResponseMemory;
 use duramen_model::memory::MemoryPool;
+use duramen_net::response_memory::ResponseMemory;
 use std::time::Duration;
 use tonic::transport::Endpoint;
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use duramen::testing::{PATIENCE, until_async};
 use duramen_frontends::grpc::RpcLimits;
 use duramen_frontends::http::HttpLimits;
-use duramen_frontends::net::request_body::BodyMemoryBudget;
+use duramen_net::request_body::BodyMemoryBudget;
 use futures_channel::mpsc::{UnboundedSender, unbounded};
 use futures_util::StreamExt;
 use http_body_util::{BodyExt, StreamBody};

@@ -4,7 +4,7 @@ use super::PATIENCE;
 use super::free_addr;
 use super::process::{Ports, Process, run_command};
 use super::settle::{settles_alone, until_settled};
-use duramen_metadata::injected::CLOCK_OFFSET_VARIABLE;
+use duramen_hooks::injected::CLOCK_OFFSET_VARIABLE;
 use duramen_model::{Clock, SystemClock, Timestamp};
 use std::io::Write;
 use std::path::{Path, PathBuf};

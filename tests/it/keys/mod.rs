@@ -6,9 +6,9 @@ mod search;
 mod table;
 
 use bytes::Bytes;
-use duramen::actors::handle::PartitionHandle;
 use duramen::log::batch::BatchBuilder;
 use duramen::testing::{PATIENCE, TestNode, block_on};
+use duramen_actors::handle::PartitionHandle;
 use duramen_api::partition::PartitionApi;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{

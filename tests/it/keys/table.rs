@@ -5,7 +5,7 @@ use crate::compaction::{alter, compact};
 use crate::harness::binary::{http, run};
 use crate::partition_transactions::end;
 use Condition::{Absent, Always, Present, Version};
-use duramen::partition::table::IndexState;
+use duramen_actors::partition::table::IndexState;
 use duramen_api::partition::FaultKind;
 use duramen_model::{Offset, partition_of_key};
 use duramen_ops::settings::ByteSize;

@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::frontends::kafka::{Client, fetch};
-use duramen::backup::restore::restore;
 use duramen::log::batch::batches;
 use duramen::testing::runtime;
+use duramen_backup::restore::restore;
 use duramen_store::{Location, Store, StoreOptions};
 
 /// A backup in the first released format, by `tests/fixtures/make-backup`.
@@ -139,12 +139,12 @@ fn a_restore_can_be_killed_at_each_step() {
     let location = Location::parse(backup.path().to_str().unwrap()).unwrap();
     let store = Store::open(&location, &StoreOptions::default()).unwrap();
     is_safe_to_kill(&|path, on_progress| {
-        let manifest = block_on(duramen::backup::open(&store, None)).unwrap();
+        let manifest = block_on(duramen_backup::open(&store, None)).unwrap();
         let chosen = [duramen_model::TopicName::new("orders").unwrap()];
         restore(
             (&store, &runtime()),
             manifest,
-            duramen::backup::restore::RestoreScope {
+            duramen_backup::restore::RestoreScope {
                 topics: &chosen,
                 offset_gap: Default::default(),
             },

@@ -1,7 +1,7 @@
 //! `duramen recover`.
 
 use super::*;
-use duramen::backup::restore::Survivor;
+use duramen_backup::restore::Survivor;
 use duramen_metadata::cluster::recovery::OFFSET_MARGIN;
 use duramen_ops::settings::Settings;
 

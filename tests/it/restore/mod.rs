@@ -13,10 +13,10 @@ mod size_limit;
 
 use crate::harness::binary::run;
 use crate::partition_transactions::transactional;
-use duramen::backup::restore::{OnProgress, RestoreError, Restored};
 use duramen::testing::{Cluster, TestNode, block_on, until_ok};
 use duramen_api::partition::PartitionApi;
 use duramen_api::producers::Marker;
+use duramen_backup::restore::{OnProgress, RestoreError, Restored};
 use duramen_ops::data_dir::{DataDir, UNFINISHED};
 use serde_json::Value;
 use std::path::{Path, PathBuf};

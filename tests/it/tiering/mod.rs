@@ -10,13 +10,13 @@ mod shares;
 
 use crate::frontends::kafka::{Client as Kafka, fetch, fetched};
 use crate::frontends::kafka_groups::topic;
-use duramen::actors::handle::PartitionHandle;
 use duramen::testing::{TestNode, block_on};
-use duramen::tiering::TieredObject;
+use duramen_actors::handle::PartitionHandle;
 use duramen_api::partition::{PartitionApi, ReadError};
 use duramen_api::tiering::{TieringState, TieringStatus};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Client, ClientOptions};
+use duramen_history::objects::TieredObject;
 use duramen_model::{Offset, Record, Timestamp};
 use duramen_ops::settings::Settings;
 use duramen_store::{Faults, Store};

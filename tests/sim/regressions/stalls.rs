@@ -7,7 +7,7 @@ use crate::cluster::{Cluster, rpc_address, status};
 use crate::rights::client_options;
 use crate::scenario::within;
 use crate::story;
-use duramen::backup::{self, ClusterBackupOptions, ProgressReporter};
+use duramen_backup::{self as backup, ClusterBackupOptions, ProgressReporter};
 use duramen_sim::{Machine, PowerCutDataLoss};
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -22,8 +22,8 @@ pub mod transactions;
 
 use crate::cluster::Cluster;
 use crate::plan::Shape;
-use duramen::backup::restore::LoweredPosition;
 use duramen::testing::Chance;
+use duramen_backup::restore::LoweredPosition;
 use futures_util::future::LocalBoxFuture;
 use std::rc::Rc;
 use std::time::Duration;

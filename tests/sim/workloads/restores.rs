@@ -8,11 +8,12 @@ use crate::plan::up_to;
 use crate::rights::client_options;
 use crate::{kafka, story};
 use bytes::Bytes;
-use duramen::backup::{
-    self, BackupError, ClusterBackupOptions, ClusterRestoreOptions, Manifest, ProgressReporter,
-};
 use duramen::log::batch::BatchBuilder;
 use duramen::testing::Chance;
+use duramen_backup::{
+    self as backup, BackupError, ClusterBackupOptions, ClusterRestoreOptions, Manifest,
+    ProgressReporter,
+};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{Admin, ClientError, Target};
 use duramen_model::{Clock, Record, SystemClock, TopicName};

@@ -1,11 +1,11 @@
 //! The service directory RPCs of `duramen.v1.Admin`.
 
 use duramen_api::directory::DIRECTORY_TOPIC;
+use duramen_cluster::peers::connection_pool::{FORWARDED, on_behalf_of};
+use duramen_cluster::refusal::Refusal;
 use duramen_frontends::grpc::deadline;
-use duramen_frontends::net::authenticator::CallerAuthorizer;
-use duramen_frontends::peers::connection_pool::{FORWARDED, on_behalf_of};
-use duramen_frontends::refusal::Refusal;
 use duramen_metadata::access::Action;
+use duramen_net::authenticator::CallerAuthorizer;
 use std::time::Duration;
 use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};

@@ -21,7 +21,7 @@ use duramen_client::wire::pb::duramen::v1::transactions_server::TransactionsServ
 use duramen_frontends::backend::FrontendDependencies;
 use duramen_frontends::dns::DnsFaults;
 use duramen_frontends::grpc::{AdminServices, BoxedService, RpcLimits};
-use duramen_frontends::net::drain::GracefulShutdownSignal;
+use duramen_net::drain::GracefulShutdownSignal;
 use observe::ObserveService;
 use schemas::SchemasService;
 use std::sync::Arc;

@@ -4,9 +4,9 @@
 use super::AdminService;
 use crate::schemas::{self, SchemaRegistry};
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::peers::connection_pool::FORWARDED;
 use duramen_frontends::grpc::{GrpcResult, deadline};
-use duramen_frontends::net::authenticator::CallerAuthorizer;
-use duramen_frontends::peers::connection_pool::FORWARDED;
+use duramen_net::authenticator::CallerAuthorizer;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response};

@@ -8,12 +8,12 @@ use duramen_api::transactions::{
     CoordinatorQueryScope, LISTED_MAX, TransactionError, TransactionFilter, TransactionsApi,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::refusal::Refusal;
+use duramen_cluster::transactions::{description_to_pb, phase_named};
 use duramen_frontends::grpc::{GrpcResult, deadline};
-use duramen_frontends::net::authenticator::{CallerAuthorizer, RequiredAccess};
-use duramen_frontends::refusal::Refusal;
-use duramen_frontends::transactions::{description_to_pb, phase_named};
 use duramen_metadata::access::{ANYONE, Action, Named};
 use duramen_model::TopicId;
+use duramen_net::authenticator::{CallerAuthorizer, RequiredAccess};
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response};
@@ -138,7 +138,7 @@ impl pb::transactions_server::Transactions for TransactionsService {
             async { Ok::<_, Refusal>(self.transactions.abort(&id, number, scope).await?) };
         let aborted = deadline::within(time, aborting, Refusal::action_deadline).await;
         if scope == CoordinatorQueryScope::Cluster {
-            duramen_frontends::transactions::audit_abort(&auth, &id, aborted.as_ref().err());
+            duramen_cluster::transactions::audit_abort(&auth, &id, aborted.as_ref().err());
         }
         aborted?;
         Ok(Response::new(pb::AbortTransactionResponse {}))

@@ -7,7 +7,7 @@ use axum::extract::{Extension, State};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::http::body;
 use duramen_frontends::http::error::HttpError;
-use duramen_frontends::net::authenticator::CallerAuthorizer;
+use duramen_net::authenticator::CallerAuthorizer;
 use serde::Deserialize;
 use serde_json::Value;
 use std::sync::Arc;

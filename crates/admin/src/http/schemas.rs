@@ -8,7 +8,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_frontends::http::body;
 use duramen_frontends::http::error::no_such_path;
 use duramen_frontends::http::schemas::{rejection, response, serves};
-use duramen_frontends::net::authenticator::CallerAuthorizer;
+use duramen_net::authenticator::CallerAuthorizer;
 use http::StatusCode;
 use std::sync::Arc;
 

@@ -5,8 +5,8 @@ use super::topics::{
     Deadline, NAMED_TWICE, check_may_change, deadline_of, topic_error_to_kafka, until_current,
 };
 use duramen_api::control::ControlError;
+use duramen_cluster::peers::router::change_concurrently;
 use duramen_frontends::kafka::admin::{Code, KafkaError, KafkaSession, code_and_text};
-use duramen_frontends::peers::router::change_concurrently;
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::{
     Catalogue, Command, RejectionKind, TopicSettings, check_replication,

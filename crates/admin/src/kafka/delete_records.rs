@@ -4,11 +4,11 @@ use super::topics::{Deadline, check_may_change, deadline_of};
 use duramen_api::current_topic::{ResolveTopicError, partition_by_id};
 use duramen_api::partition::{Partition, PartitionApi};
 use duramen_api::topics::LocalOrRemotePartition;
-use duramen_frontends::cluster::CATALOGUE_WAIT;
+use duramen_cluster::peers::router::concurrently;
+use duramen_cluster::view::CATALOGUE_WAIT;
 use duramen_frontends::kafka::admin::{
     Code, KafkaSession, OK, control_error_code, read_error_code, topic_error_code,
 };
-use duramen_frontends::peers::router::concurrently;
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::Command;
 use duramen_model::{Offset, TopicId, TopicName};

@@ -4,10 +4,10 @@ use super::configs::{ConfigEdit, ConfigEdits, KafkaConfigEntry, TopicSettingsWit
 use super::group_settings::{alter_group, configs_of_group, configured_groups};
 use super::operators::{alter_node, configs_of_node};
 use super::topics::{check_may_change, until_current};
+use duramen_cluster::peers::router::{change_concurrently, concurrently};
 use duramen_frontends::kafka::admin::{
     Code, KafkaError, KafkaSession, code_and_text, control_error_code, denial_error_code,
 };
-use duramen_frontends::peers::router::{change_concurrently, concurrently};
 use duramen_metadata::access::{ANYONE, Action, Denied};
 use duramen_metadata::cluster::Command;
 use duramen_model::TopicName;

@@ -1,11 +1,11 @@
 //! `DeleteTopics`, and helpers shared by the requests that change topics. Any node accepts these requests.
 
 use duramen_api::control::ControlError;
-use duramen_frontends::cluster::wait_for_catalogue;
+use duramen_cluster::peers::router::change_concurrently;
+use duramen_cluster::view::wait_for_catalogue;
 use duramen_frontends::kafka::admin::{
     Code, KafkaError, KafkaSession, code_and_text, control_error_code, denial_error_code,
 };
-use duramen_frontends::peers::router::change_concurrently;
 use duramen_metadata::access::Action;
 use duramen_model::TopicName;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;

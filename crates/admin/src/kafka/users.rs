@@ -6,11 +6,11 @@ use duramen_api::control::ControlError;
 use duramen_frontends::kafka::admin::{
     Code, KafkaError, KafkaSession, code_and_text, control_error_code,
 };
-use duramen_frontends::net::authenticator::alter_user;
 use duramen_metadata::access::scram::{SaltedKeys, Scram};
 use duramen_metadata::access::{ANYONE, Action, Denied};
 use duramen_metadata::cluster::{RejectionKind, USERS_MAX, UserChange, Users, check_user_name};
 use duramen_model::Proof;
+use duramen_net::authenticator::alter_user;
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use kafka_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use kafka_protocol::messages::describe_user_scram_credentials_response::{

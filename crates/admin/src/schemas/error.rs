@@ -1,8 +1,8 @@
 //! The schema registry's errors, with Confluent's error codes. The first three digits of a code are the HTTP status.
 
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::refusal::Refusal;
 use duramen_frontends::http::schemas::error_body;
-use duramen_frontends::refusal::Refusal;
 use duramen_metadata::access::Denied;
 
 #[derive(Debug, Clone, PartialEq, Eq)]

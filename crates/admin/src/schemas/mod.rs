@@ -22,11 +22,11 @@ mod tests;
 
 use duramen_api::schemas::{RegistryState, RegistryUnavailableError, SchemasApi};
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::cluster::ClusterView;
-use duramen_frontends::net::authenticator::CallerAuthorizer;
-use duramen_frontends::peers::connection_pool::{PeerCallError, PeerConnectionPool};
-use duramen_frontends::peers::router::{Attempt, Route, at_leader};
-use duramen_frontends::refusal::Refusal;
+use duramen_cluster::peers::connection_pool::{PeerCallError, PeerConnectionPool};
+use duramen_cluster::peers::router::{Attempt, Route, at_leader};
+use duramen_cluster::refusal::Refusal;
+use duramen_cluster::view::ClusterView;
+use duramen_net::authenticator::CallerAuthorizer;
 use duramen_schemas::limits::STACK_BYTES;
 use error::RegistryApiError;
 use pb::schemas_client::SchemasClient;

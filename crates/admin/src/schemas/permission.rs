@@ -4,8 +4,8 @@ use super::error::RegistryApiError;
 use super::request::{RegistryOperation, RegistrySettingKind};
 use super::work::RegistryRequestHandler;
 use duramen_api::schemas::GLOBAL;
-use duramen_frontends::net::authenticator::CallerAuthorizer;
 use duramen_metadata::access::{ANYONE, Action, Denied};
+use duramen_net::authenticator::CallerAuthorizer;
 use std::collections::BTreeSet;
 
 /// Returns the name under which ACLs refer to a subject: the topic for `TOPIC-key` and `TOPIC-value`, otherwise the

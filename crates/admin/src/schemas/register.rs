@@ -13,8 +13,8 @@ use base64::engine::general_purpose::STANDARD;
 use duramen_api::schemas::{
     RegistryEdit, RegistryMode, SchemaIdCounter, StoredSchema, SubjectVersion,
 };
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_metadata::access::Action;
-use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_schemas::limits::{IMPORTS_MAX, INCOMPATIBILITIES_MAX, SCHEMA_BYTES_MAX};
 use duramen_schemas::{Definition, Format, Reference, Schema, SchemaWorkBudget};
 use ring::digest::{SHA256, digest};

@@ -6,7 +6,7 @@ use super::request::{RegistryOperation, RegistryRequest, VersionSelector};
 use duramen_api::schemas::{
     RegistryEdit, RegistryMode, RegistryState, StoredSchema, SubjectVersion,
 };
-use duramen_frontends::net::authenticator::CallerAuthorizer;
+use duramen_net::authenticator::CallerAuthorizer;
 use duramen_schemas::{Definition, Format, Reference, Schema, SchemaWorkBudget};
 use serde_json::{Value, json};
 

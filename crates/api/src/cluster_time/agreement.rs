@@ -4,7 +4,7 @@
 //! changes only when its clock is set. A node that has once learned the cluster's time therefore keeps it, even if it is
 //! cut off or its own clock jumps.
 
-use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_model::{NodeId, TimeTrust, Timestamp};
 use std::collections::BTreeMap;
 use std::time::Duration;

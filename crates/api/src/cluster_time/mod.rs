@@ -8,8 +8,8 @@ mod tests;
 pub use agreement::{ClockReport, REPORT_INTERVAL, WrongClock};
 
 use agreement::{ClockAgreement, LocalTime, TimeSource};
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_metadata::cluster::{Catalogue, NodeState};
-use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{Clock, NodeId, TimeTrust, Timestamp};
 use parking_lot::Mutex;
 use std::sync::Arc;

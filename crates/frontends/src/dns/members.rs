@@ -1,10 +1,10 @@
 //! The cluster's own names, such as `n1.node.duramen.`, `orders.topic.duramen.` and `_kafka._tcp.duramen.`. Only
 //! reachable nodes are included.
 
-use crate::kafka::KAFKA_LABEL;
 use duramen_api::control::ControlApi;
 use duramen_api::directory::DirectoryApi;
 use duramen_api::topics::{NodeEndpoint, Topics};
+use duramen_cluster::kafka_labels::KAFKA_LABEL;
 use hickory_proto::rr::rdata::{CNAME, SOA, SRV};
 use hickory_proto::rr::{Name, RData, Record};
 use std::collections::BTreeSet;

@@ -3,10 +3,10 @@
 //! The node fetches all registrations at once and reuses them briefly. Queries are not authenticated, so their number
 //! and their names must not determine the load on the leader.
 
-use crate::peers::connection_pool::{ON_OWN_BEHALF, PeerConnectionPool};
 use duramen_api::directory::DIRECTORY_TOPIC;
 use duramen_api::topics::Topics;
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::peers::connection_pool::{ON_OWN_BEHALF, PeerConnectionPool};
 use pb::admin_client::AdminClient;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -6,11 +6,11 @@
 
 use super::pauses::{Lane, PartitionsInProduceBackoff, TooManyPartitionsInBackoff};
 use crate::calls::{CallMethodAndTraceContext, RequestMetricsRecorder};
-use crate::net::drain::{GracefulShutdownPoller, GracefulShutdownSignal};
-use crate::peers::connection_pool::is_forwarded;
-use crate::peers::renewal::{ReconnectSignal, reconnect_status};
-use crate::refusal::Refusal;
 use duramen_api::partition::{Ack, PendingAck, ProduceError};
+use duramen_cluster::peers::connection_pool::is_forwarded;
+use duramen_cluster::peers::renewal::{ReconnectSignal, reconnect_status};
+use duramen_cluster::refusal::Refusal;
+use duramen_net::drain::{GracefulShutdownPoller, GracefulShutdownSignal};
 use duramen_observe::Begun;
 use duramen_observe::metrics::Outcome;
 use std::collections::VecDeque;

@@ -3,7 +3,7 @@
 
 use super::RpcLimits;
 use crate::backend::FrontendDependencies;
-use crate::net::drain::GracefulShutdownSignal;
+use duramen_net::drain::GracefulShutdownSignal;
 use http::{Request, Response};
 use std::convert::Infallible;
 use tonic::body::Body;

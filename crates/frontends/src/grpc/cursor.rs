@@ -1,16 +1,16 @@
 //! A client's read position in a partition, with support for waiting for new records.
 
 use super::ConnectedClient;
-use crate::net::authenticator::CachedPermissions;
-use crate::net::drain::GracefulShutdownSignal;
-use crate::net::quota::ClientQuotaEnforcer;
-use crate::net::response_memory::{ReadReservation, ResponseAccount};
-use crate::refusal::Refusal;
 use duramen_api::partition::{Isolation, Partition, PartitionApi, until_stable};
 use duramen_api::readers::{Gone, Reader, ReaderWait};
+use duramen_cluster::refusal::Refusal;
 use duramen_metadata::access::{Action, Denied};
 use duramen_metadata::cluster::Flow;
 use duramen_model::{DetailedReason, Offset};
+use duramen_net::authenticator::CachedPermissions;
+use duramen_net::drain::GracefulShutdownSignal;
+use duramen_net::quota::ClientQuotaEnforcer;
+use duramen_net::response_memory::{ReadReservation, ResponseAccount};
 use tokio::sync::watch;
 
 pub struct PartitionReadCursor {

@@ -12,20 +12,20 @@ use crate::calls::{
     CallMethodAndTraceContext, InFlightCallGuard, RequestMetricsRecorder, basic_auth_header,
     credentials,
 };
-use crate::net::authenticator::{Authenticator, Credentials, PasswordCheckResult, RequiredAccess};
-use crate::net::call_limit::{CallPermit, ConcurrentCallLimiter, OpenCallCounter, TooManyCalls};
-use crate::net::connections::{ConnectionActivityTracker, OpenCallCountGuard};
-use crate::net::drain_on_drop::DrainOnDropBody;
-use crate::net::request_body::{
-    BodyMemoryBudget, MessageSizeLimit, RequestBody, RequestBodyReadError,
-};
-use crate::net::response_memory::ResponseAccount;
-use crate::peers::connection_pool::is_forwarded;
-use crate::peers::renewal::ReconnectSignal;
-use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1::log_server as duramen;
 use duramen_client::wire::pb::log::v1::log_server as log_v1;
+use duramen_cluster::peers::connection_pool::is_forwarded;
+use duramen_cluster::peers::renewal::ReconnectSignal;
+use duramen_cluster::refusal::Refusal;
 use duramen_metadata::access::Denied;
+use duramen_net::authenticator::{Authenticator, Credentials, PasswordCheckResult, RequiredAccess};
+use duramen_net::call_limit::{CallPermit, ConcurrentCallLimiter, OpenCallCounter, TooManyCalls};
+use duramen_net::connections::{ConnectionActivityTracker, OpenCallCountGuard};
+use duramen_net::drain_on_drop::DrainOnDropBody;
+use duramen_net::request_body::{
+    BodyMemoryBudget, MessageSizeLimit, RequestBody, RequestBodyReadError,
+};
+use duramen_net::response_memory::ResponseAccount;
 use duramen_observe::InvalidRequestLog;
 use duramen_observe::metrics::Outcome;
 use futures_util::future::Either;

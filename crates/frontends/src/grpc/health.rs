@@ -1,9 +1,9 @@
 //! The `grpc.health.v1.Health` service, which reports the serving status of the node and of each named service.
 
 use super::{GrpcResponseStream, GrpcResult};
-use crate::net::drain::GracefulShutdownSignal;
 use duramen_api::readiness::ReadinessReporter;
 use duramen_client::wire::CAUGHT_UP_SERVICE;
+use duramen_net::drain::GracefulShutdownSignal;
 use futures_util::StreamExt;
 use std::pin::pin;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Handles holes, which are offsets without a record, for clients that expect consecutive offsets.
 
-use crate::refusal::Refusal;
 use duramen_api::partition::Chunk;
+use duramen_cluster::refusal::Refusal;
 use duramen_model::{Offset, batch};
 
 /// Truncates a chunk that was read at `from` to the batches before its first hole (an offset without a record).

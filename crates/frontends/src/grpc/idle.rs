@@ -1,7 +1,7 @@
 //! Closes gRPC connections that have had no calls for a while, because the number of connections to the port is
 //! limited.
 
-use crate::net::connections::ConnectionActivityTracker;
+use duramen_net::connections::ConnectionActivityTracker;
 use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

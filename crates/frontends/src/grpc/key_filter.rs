@@ -1,10 +1,10 @@
 //! Filters the records of a fetch by key.
 
-use crate::refusal::Refusal;
 use bytes::Bytes;
 use duramen_api::partition::{Chunk, ReadError};
 use duramen_client::KEYS_MAX;
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::refusal::Refusal;
 use duramen_model::batch::{self, BatchError, DecompressedBatch};
 use std::collections::HashSet;
 

@@ -2,9 +2,9 @@
 
 use super::{GrpcResult, deadline};
 use crate::keys::{KeyValueCallerAndOptions, KeyValueRequestHandler};
-use crate::net::authenticator::CallerAuthorizer;
-use crate::peers::connection_pool::{FORWARDED, forwarded_topic_id};
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::peers::connection_pool::{FORWARDED, forwarded_topic_id};
+use duramen_net::authenticator::CallerAuthorizer;
 use std::time::Duration;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response};

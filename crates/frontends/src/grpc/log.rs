@@ -8,12 +8,6 @@ use super::{
     ConnectedClient, GrpcClusterDeps, GrpcResponseStream, GrpcResult, deadline, unbuffered,
 };
 use crate::calls::RequestMetricsRecorder;
-use crate::cluster::{CATALOGUE_BEHIND, health, wait_briefly};
-use crate::net::authenticator::{CachedPermissions, CallerAuthorizer};
-use crate::net::drain::GracefulShutdownSignal;
-use crate::peers::connection_pool::is_forwarded;
-use crate::refusal::{self, Refusal};
-use crate::route::{AppendPayload, PartitionRouter};
 use duramen_api::confirm::catch_up_if_unknown;
 use duramen_api::current_topic::partition_by_id;
 use duramen_api::partition::{
@@ -25,8 +19,14 @@ use duramen_api::tiering::TieringStatus;
 use duramen_api::topics::ClusterTopology;
 use duramen_client::wire::convert::{AUDIT_KEY, record_from_duramen};
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::peers::connection_pool::is_forwarded;
+use duramen_cluster::refusal::{self, Refusal};
+use duramen_cluster::route::{AppendPayload, PartitionRouter};
+use duramen_cluster::view::{CATALOGUE_BEHIND, health, wait_briefly};
 use duramen_metadata::access::{Action, Denied};
 use duramen_model::{Clock, DetailedReason, partition_of_key};
+use duramen_net::authenticator::{CachedPermissions, CallerAuthorizer};
+use duramen_net::drain::GracefulShutdownSignal;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Status, Streaming};
@@ -187,7 +187,8 @@ impl pb::log_server::Log for DuramenLogService {
         let here = topics.local_partitions(&topic).map_err(Refusal::from)?;
         let partitions = here.into_iter().map(|(id, status)| {
             let leader = topics.leader(&topic, id).map(refusal::to_pb);
-            let compaction = topics.compaction(&topic, id).map(crate::storage::compaction::to_pb);
+            let compaction =
+                topics.compaction(&topic, id).map(duramen_cluster::storage::compaction::to_pb);
             let described = pb::Partition { compaction, ..partition(id, status, leader) };
             match topics.partition(&topic, id) {
                 Ok(duramen_api::topics::LocalOrRemotePartition::Here(here)) => {

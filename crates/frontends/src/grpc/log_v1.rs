@@ -7,19 +7,21 @@ use super::message_limit::ClientMessageSizeLimit;
 use super::pauses::Lane;
 use super::{ConnectedClient, GrpcResponseStream, GrpcResult, deadline, reply};
 use crate::calls::RequestMetricsRecorder;
-use crate::cluster::{CATALOGUE_BEHIND, wait_briefly};
-use crate::net::authenticator::{CachedPermissions, CallerAuthorizer};
-use crate::net::drain::GracefulShutdownSignal;
-use crate::net::response_memory::ResponseCharge;
-use crate::peers::connection_pool::is_forwarded;
-use crate::refusal::Refusal;
-use crate::route::{AppendPayload, PartitionRouter, RoutedAppendError, wait_for_recovery};
 use duramen_api::partition::{Ack, Partition, PartitionApi, PendingAck, ProduceError, ReadError};
 use duramen_api::readers::ReaderWait;
 use duramen_client::wire::convert::{record_from_book, record_to_book};
 use duramen_client::wire::pb::log::v1 as pb;
+use duramen_cluster::peers::connection_pool::is_forwarded;
+use duramen_cluster::refusal::Refusal;
+use duramen_cluster::route::{
+    AppendPayload, PartitionRouter, RoutedAppendError, wait_for_recovery,
+};
+use duramen_cluster::view::{CATALOGUE_BEHIND, wait_briefly};
 use duramen_metadata::access::{Action, Denied};
 use duramen_model::{Clock, FIRST_TOPIC, Offset, Record};
+use duramen_net::authenticator::{CachedPermissions, CallerAuthorizer};
+use duramen_net::drain::GracefulShutdownSignal;
+use duramen_net::response_memory::ResponseCharge;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;

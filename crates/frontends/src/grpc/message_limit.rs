@@ -4,9 +4,9 @@
 //! can therefore send its limit as metadata. If a record is too large, the node then returns an error with the record's
 //! offset and the offset to continue from, which is more useful than the gRPC library's generic error.
 
-use crate::refusal::Refusal;
 use duramen_client::wire::convert::MESSAGE_BYTES_MAX_KEY;
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::refusal::Refusal;
 use prost::Message;
 use tonic::metadata::MetadataMap;
 

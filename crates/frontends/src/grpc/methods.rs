@@ -1,8 +1,8 @@
 //! The one table of the gRPC port's methods: who may call each, how nodes pass it on, and which limits apply. A test
 //! checks that it lists every method, because any authenticated client could call a method that it omits.
 
-use crate::net::authenticator::RequiredAccess;
 use duramen_metadata::access::Action;
+use duramen_net::authenticator::RequiredAccess;
 use duramen_observe::metrics::Protocol;
 use std::collections::HashMap;
 use std::sync::LazyLock;

@@ -26,6 +26,7 @@ mod peer;
 mod peer_cold;
 pub mod peer_condition;
 mod peer_processes;
+mod peer_transactions;
 mod queue;
 mod reauthorize;
 mod relay;

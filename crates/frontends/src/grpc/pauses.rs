@@ -1,7 +1,7 @@
 //! Keeps a stream's requests in order after a rejection. Requests that the client sent before it learned of the rejection
 //! must not overtake the rejected one, so they are rejected too.
 
-use crate::refusal::Refusal;
+use duramen_cluster::refusal::Refusal;
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::Instant;

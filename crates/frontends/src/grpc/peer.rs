@@ -4,15 +4,8 @@
 //! A peer's frames are handled one at a time. The next frame is read only after the previous one has been delivered.
 
 use super::peer_processes::{PeerProcesses, ProcessAdmission, StreamRequest, process_id};
+use super::peer_transactions;
 use super::{ConnectedClient, GrpcResponseStream, GrpcResult};
-use crate::groups::highest_offsets::highest_offsets;
-use crate::net::authenticator::{CachedPermissions, CallerAuthorizer, RequiredAccess};
-use crate::net::drain::GracefulShutdownSignal;
-use crate::peers::renewal::ReconnectSignal;
-use crate::refusal::Refusal;
-use crate::storage::compaction::CompactionApi;
-use crate::storage::integrity::IntegrityApi;
-use crate::transactions::peer_service;
 use duramen_api::addresses::{AddressChanges, Addresses, LocalIdentity, MemberState};
 use duramen_api::control::{
     Answered, ControlApi, ControlError, Joined, KnownMember, NodeJoinRequest,
@@ -29,11 +22,18 @@ use duramen_client::wire::peer::{
     COMMAND_BYTES_MAX, ENTRIES_HEADER, FLOW_CONTROL_HEADER, FRAME_BYTES_MAX, MessageAssembler,
     PROTOCOL_MAX, PROTOCOL_MIN, commit_from_pb, heartbeat_from_pb, message_from_pb,
 };
+use duramen_cluster::groups::highest_offsets::highest_offsets;
+use duramen_cluster::peers::renewal::ReconnectSignal;
+use duramen_cluster::refusal::Refusal;
+use duramen_cluster::storage::compaction::CompactionApi;
+use duramen_cluster::storage::integrity::IntegrityApi;
 use duramen_metadata::cluster::view::NodeStatusReport;
 use duramen_metadata::cluster::{NodeReport, Rejection, RejectionKind};
 use duramen_model::{
     Clock, DetailedReason, GroupId, NodeId, Offset, ReplicaId, Term, TopicId, TopicName,
 };
+use duramen_net::authenticator::{CachedPermissions, CallerAuthorizer, RequiredAccess};
+use duramen_net::drain::GracefulShutdownSignal;
 use futures_util::future::OptionFuture;
 use parking_lot::Mutex;
 use pb::peer_server::{Peer, PeerServer};
@@ -583,15 +583,15 @@ impl Peer for DrainablePeerService {
             .groups
             .as_deref()
             .ok_or_else(|| Status::unimplemented("this node has no group coordinator"))?;
-        crate::groups::shares::handle_share_request(groups, args).await.map(Response::new)
+        duramen_cluster::groups::shares::handle_share_request(groups, args).await.map(Response::new)
     }
 
     async fn enlist(&self, request: Request<pb::EnlistRequest>) -> GrpcResult<pb::EnlistResponse> {
-        peer_service::enlist(&self.service.deps, request.into_inner()).await
+        peer_transactions::enlist(&self.service.deps, request.into_inner()).await
     }
 
     async fn mark(&self, request: Request<pb::MarkRequest>) -> GrpcResult<pb::MarkResponse> {
-        peer_service::mark(&self.service.deps, request.into_inner()).await
+        peer_transactions::mark(&self.service.deps, request.into_inner()).await
     }
 
     async fn ends(&self, request: Request<pb::EndsRequest>) -> GrpcResult<pb::EndsResponse> {

@@ -1,8 +1,8 @@
 //! The `duramen.v1.Peer` calls for cold files, compaction and integrity checks.
 
 use super::{GrpcResult, PeerServiceDeps};
-use crate::storage::integrity::CheckScope;
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::storage::integrity::CheckScope;
 use duramen_model::{GroupId, TopicId};
 use prost::Message;
 use tonic::{Response, Status};

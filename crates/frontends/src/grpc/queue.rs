@@ -1,12 +1,12 @@
 //! The `duramen.v1.Queue` service.
 
 use super::{ConnectedClient, GrpcResult, deadline};
-use crate::net::authenticator::CallerAuthorizer;
-use crate::peers::connection_pool::{forwarded_topic_id, is_forwarded, on_behalf_of};
 use crate::queue::{QueueRouter, WorkQueueCallerIdentity, requested_shard};
-use crate::refusal::Refusal;
 use duramen_api::queue::BulkQueueAction;
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::peers::connection_pool::{forwarded_topic_id, is_forwarded, on_behalf_of};
+use duramen_cluster::refusal::Refusal;
+use duramen_net::authenticator::CallerAuthorizer;
 use duramen_observe::Call;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;

@@ -2,8 +2,8 @@
 //! message slowly, and the permission may be revoked in the meantime. Topic permissions are checked by the call's
 //! handler, which has the decoded message.
 
-use crate::net::authenticator::{CallerAuthorizer, RequiredAccess};
-use crate::refusal::Refusal;
+use duramen_cluster::refusal::Refusal;
+use duramen_net::authenticator::{CallerAuthorizer, RequiredAccess};
 use http_body::{Body, Frame, SizeHint};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

@@ -3,15 +3,17 @@
 //! coordinates and the replicas that it hosts.
 
 use super::methods::{Forwarding, Method};
-use crate::net::authenticator::CallerAuthorizer;
-use crate::peers::connection_pool::{CONNECT_MAX, ON_BEHALF_OF, PeerConnectionPool, on_behalf_of};
-use crate::refusal::Refusal;
 use bytes::Bytes;
 use duramen_api::control::ControlApi;
 use duramen_client::wire::convert::{MESSAGE_BYTES_MAX_KEY, RELAY_TO_KEY};
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::peers::connection_pool::{
+    CONNECT_MAX, ON_BEHALF_OF, PeerConnectionPool, on_behalf_of,
+};
+use duramen_cluster::refusal::Refusal;
 use duramen_metadata::access::{Action, Named};
 use duramen_model::NodeId;
+use duramen_net::authenticator::CallerAuthorizer;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Request, Response, Version};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};

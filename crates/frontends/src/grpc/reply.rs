@@ -6,10 +6,10 @@
 //! messages, in the headers.
 
 use super::{ConnectedClient, unbuffered};
-use crate::net::call_limit::CallPermit;
-use crate::net::connections::OpenCallCountGuard;
-use crate::refusal;
 use bytes::Bytes;
+use duramen_cluster::refusal;
+use duramen_net::call_limit::CallPermit;
+use duramen_net::connections::OpenCallCountGuard;
 use duramen_observe::metrics::Outcome;
 use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
@@ -126,8 +126,8 @@ impl Body for StatusRewritingResponseBody {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::refusal::Refusal;
     use duramen_api::partition::ReadError;
+    use duramen_cluster::refusal::Refusal;
     use duramen_model::Offset;
 
     #[test]

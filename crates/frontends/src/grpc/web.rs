@@ -3,8 +3,8 @@
 
 use super::ConnectedClient;
 use super::dispatch::GrpcDispatcher;
-use crate::net::proxy::{ProxiedRequest, is_proxied};
 use bytes::Bytes;
+use duramen_net::proxy::{ProxiedRequest, is_proxied};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method, Request, Response};
 use http_body::Frame;

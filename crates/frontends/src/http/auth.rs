@@ -5,11 +5,11 @@ use super::error::HttpError;
 use super::request_metrics::PROTOCOL;
 use crate::calls::{basic_auth_header, credentials};
 use crate::grpc::ConnectedClient;
-use crate::net::authenticator::{Authenticator, Credentials, RequiredAccess};
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use duramen_metadata::access::Action;
+use duramen_net::authenticator::{Authenticator, Credentials, RequiredAccess};
 use std::sync::Arc;
 
 const METRICS: &str = "/metrics";

@@ -3,10 +3,10 @@
 use super::error::HttpError;
 use super::request_metrics::PROTOCOL;
 use super::serve::HttpLimits;
-use crate::net::request_body::{RETRY_AFTER, RequestBodyReadError};
 use axum::body::Body;
 use bytes::Bytes;
 use duramen_model::decode_text;
+use duramen_net::request_body::{RETRY_AFTER, RequestBodyReadError};
 use http::StatusCode;
 use http_body::Body as _;
 use http_body_util::{BodyExt, LengthLimitError, Limited};

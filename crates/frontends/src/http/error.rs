@@ -1,15 +1,15 @@
 //! Converts errors to HTTP responses. Below `/v1`, the body is a JSON object with a code, a message and a retry delay.
 
-use crate::net::quota::QuotaViolation;
-use crate::refusal::Refusal;
-use crate::route::{RoutedAppendError, RoutedReadError};
 use axum::Json;
 use axum::extract::rejection::QueryRejection;
 use axum::response::{IntoResponse, Response};
 use duramen_api::observe::ObserveError;
 use duramen_api::partition::{ProduceError, ReadError};
 use duramen_api::topics::TopicError;
+use duramen_cluster::refusal::Refusal;
+use duramen_cluster::route::{RoutedAppendError, RoutedReadError};
 use duramen_metadata::access::Denied;
+use duramen_net::quota::QuotaViolation;
 use http::{HeaderValue, StatusCode, Uri, header};
 use serde_json::error::Category;
 use serde_json::{Value, json};

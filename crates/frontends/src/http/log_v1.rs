@@ -6,16 +6,18 @@ use super::body;
 use super::error::{HttpError, InvalidRequestReason, without_quotes};
 use super::request_metrics;
 use super::serve::HttpAppState;
-use crate::net::authenticator::CallerAuthorizer;
-use crate::route::{AppendPayload, RoutedAppendError, RoutedReadError, wait_for_recovery};
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use duramen_api::partition::{PartitionApi, ReadError};
+use duramen_cluster::route::{
+    AppendPayload, RoutedAppendError, RoutedReadError, wait_for_recovery,
+};
 use duramen_metadata::access::{Action, Denied};
 use duramen_model::{FIRST_TOPIC, Offset, Record};
+use duramen_net::authenticator::CallerAuthorizer;
 use duramen_observe::Call;
 use http::{Method, StatusCode, header};
 use serde::de::DeserializeOwned;

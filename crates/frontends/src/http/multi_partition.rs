@@ -3,15 +3,15 @@
 use super::error::HttpError;
 use super::records::AppendResponseBody;
 use super::serve::HttpAppState;
-use crate::net::authenticator::CallerAuthorizer;
-use crate::refusal::Refusal;
-use crate::route::{AppendPayload, RoutedAppendError};
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use duramen_api::partition::ProduceError;
 use duramen_api::topics::Topics;
 use duramen_client::partition_of_key;
+use duramen_cluster::refusal::Refusal;
+use duramen_cluster::route::{AppendPayload, RoutedAppendError};
 use duramen_model::Record;
+use duramen_net::authenticator::CallerAuthorizer;
 use duramen_observe::Call;
 use http::StatusCode;
 use serde::Serialize;

@@ -3,8 +3,8 @@
 //! that header, and are not affected.
 
 use super::error::HttpError;
-use crate::net::browser::{CheckedClients, host_name, uses_foreign_name};
 use arc_swap::ArcSwapOption;
+use duramen_net::browser::{CheckedClients, host_name, uses_foreign_name};
 use http::uri::Authority;
 use http::{HeaderMap, StatusCode, header};
 use std::sync::Arc;

@@ -4,10 +4,10 @@
 use super::error::HttpError;
 use super::queue::{self, QueueHttpError};
 use super::serve::HttpLimits;
-use crate::net::listener::ConnectionCounters;
-use crate::net::response_memory::ResponseMemoryShortage;
-use crate::refusal::Refusal;
 use axum::response::{IntoResponse, Response};
+use duramen_cluster::refusal::Refusal;
+use duramen_net::listener::ConnectionCounters;
+use duramen_net::response_memory::ResponseMemoryShortage;
 use http::{HeaderValue, StatusCode, header};
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,10 +5,6 @@ use super::error::HttpError;
 use super::json::{JsonInputRecord, JsonOutputRecord, list_of_at_most};
 use super::multi_partition::{self, MultiPartitionAppendRequest, Spread, default_partition};
 use super::serve::HttpAppState;
-use crate::net::authenticator::CallerAuthorizer;
-use crate::net::response_memory::ResponseAccount;
-use crate::refusal::Refusal;
-use crate::route::AppendPayload;
 use axum::Json;
 use axum::body::Body;
 use axum::extract::rejection::QueryRejection;
@@ -18,8 +14,12 @@ use duramen_api::confirm::catch_up_if_unknown;
 use duramen_api::partition::{
     Ack, Isolation, Page, Partition, PartitionApi, ProduceError, until_stable,
 };
+use duramen_cluster::refusal::Refusal;
+use duramen_cluster::route::AppendPayload;
 use duramen_metadata::access::Action;
 use duramen_model::{Offset, Timestamp};
+use duramen_net::authenticator::CallerAuthorizer;
+use duramen_net::response_memory::ResponseAccount;
 use duramen_observe::Call;
 use http::header::CONTENT_TYPE;
 use serde::{Deserialize, Deserializer, Serialize};

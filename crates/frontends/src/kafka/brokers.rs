@@ -1,18 +1,14 @@
 //! The cluster's nodes as Kafka brokers, each with an address that the client can reach.
 
 use super::session::{KafkaSession, SharedKafkaFrontendState};
-use crate::net::bound_socket::BoundSocket;
 use duramen_api::topics::NodeEndpoint;
+use duramen_cluster::kafka_labels::{KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, is_loopback};
 use duramen_model::NodeId;
+use duramen_net::bound_socket::BoundSocket;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The key of the node label in which each node announces its Kafka address.
-pub const KAFKA_LABEL: &str = "kafka";
-/// The node label that marks a loopback Kafka address as deliberately advertised by an operator. An example of such an
-/// address is a container's published port.
-pub const KAFKA_ADVERTISED_LABEL: &str = "kafka_advertised";
 pub const RACK_LABEL: &str = "rack";
 /// How long `Metadata` responses keep listing a node that has become unreachable.
 ///
@@ -52,11 +48,6 @@ impl NamedListener {
         let is_any = own.is_unspecified() && (own.is_ipv6() || used.is_ipv4());
         self.addr.port() == local.port() && (is_any || own == used)
     }
-}
-
-/// Returns the key of the node label in which each node announces the address of its listener `name`.
-pub fn listener_label(name: &str) -> String {
-    format!("{KAFKA_LABEL}.{name}")
 }
 
 /// Returns a node's Kafka broker id.
@@ -148,10 +139,4 @@ pub fn split(address: &str) -> Option<(String, i32)> {
     let (host, port) = address.rsplit_once(':')?;
     let host = host.trim_start_matches('[').trim_end_matches(']');
     Some((host.to_owned(), port.parse::<u16>().ok()?.into()))
-}
-
-/// Returns whether an address is a loopback address or `localhost`.
-pub fn is_loopback(address: &str) -> bool {
-    let parsed = address.parse::<SocketAddr>();
-    parsed.map_or(address.starts_with("localhost:"), |address| address.ip().is_loopback())
 }

@@ -4,8 +4,8 @@ use super::fields::{FatalRequestError, KafkaFieldReader, KafkaFieldWriter};
 use super::memory::{
     MemoryReservation, RequestMemoryLimiter, ReservationFuture, UNRESERVED_BYTES_MAX,
 };
-use crate::net::request_body::{RequestBodyReadError, RequestMemoryAndTimeLimiter};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use duramen_net::request_body::{RequestBodyReadError, RequestMemoryAndTimeLimiter};
 use duramen_observe::metrics::Outcome;
 use futures_util::FutureExt;
 use std::collections::VecDeque;
@@ -437,8 +437,8 @@ impl Buf for ResponseFrame {
 mod tests {
     use super::*;
     use crate::kafka::PROTOCOL;
-    use crate::net::request_body::BodyMemoryBudget;
     use duramen_model::memory::MemoryPool;
+    use duramen_net::request_body::BodyMemoryBudget;
     use futures_util::FutureExt;
     use tokio::io::{AsyncWriteExt, duplex};
 

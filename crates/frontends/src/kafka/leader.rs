@@ -3,10 +3,10 @@
 use super::errors::{Code, denial_error_code, read_error_code, topic_error_code};
 use super::metadata::epoch;
 use super::session::KafkaSession;
-use crate::peers::router::concurrently;
 use duramen_api::confirm::{ConfirmLeadershipError, confirm_leadership};
 use duramen_api::partition::{Partition, PartitionApi};
 use duramen_api::topics::LocalOrRemotePartition;
+use duramen_cluster::peers::router::concurrently;
 use duramen_metadata::access::Action;
 use duramen_model::{Offset, Term};
 use futures_util::StreamExt;

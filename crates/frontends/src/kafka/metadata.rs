@@ -6,16 +6,16 @@ use super::fields::FatalRequestError;
 use super::groups::GroupClientConnection;
 use super::librdkafka;
 use super::session::KafkaSession;
-use crate::cluster::CATALOGUE_BEHIND;
-use crate::net::authenticator::CallerAuthorizer;
 use duramen_api::conditions::NodeSelfReportedHealth;
 use duramen_api::confirm::is_confirmed;
 use duramen_api::queue;
 use duramen_api::topics::{PartitionLeaderAndReplicas, TopicView};
+use duramen_cluster::view::CATALOGUE_BEHIND;
 use duramen_metadata::access::{Action, Denied};
 use duramen_metadata::cluster::Catalogue;
 use duramen_metadata::cluster::view::ClusterSnapshot;
 use duramen_model::{GroupId, NodeId, Term};
+use duramen_net::authenticator::CallerAuthorizer;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,

@@ -6,10 +6,10 @@
 
 use super::batch_rejection::BatchRejection;
 use super::session::KafkaSession;
-use crate::peers::forward::RETRY_AFTER;
-use crate::route::{AppendPayload, RoutedAppendError};
 use bytes::Bytes;
 use duramen_api::partition::{LeaderHint, PendingAck};
+use duramen_cluster::peers::forward::RETRY_AFTER;
+use duramen_cluster::route::{AppendPayload, RoutedAppendError};
 use duramen_model::Term;
 use std::collections::HashMap;
 use std::hash::BuildHasher;

@@ -54,9 +54,7 @@ mod topics;
 mod transactions;
 mod versions;
 
-pub use brokers::{
-    KAFKA_ADVERTISED_LABEL, KAFKA_LABEL, NamedListener, is_loopback, listener_label,
-};
+pub use brokers::NamedListener;
 pub use faults::KafkaFaults;
 pub use serve::KafkaFrontend;
 pub use session::KafkaLimits;

@@ -9,11 +9,11 @@ use super::errors::{Code, OK};
 use super::fields::FatalRequestError;
 use super::frame::ResponseFrame;
 use super::session::KafkaSession;
-use crate::cluster::wait_briefly;
-use crate::net::authenticator::{CallerAuthorizer, ScramExchangeAwaitingProof};
+use duramen_cluster::view::wait_briefly;
 use duramen_metadata::access::scram::{Scram, ScramError};
 use duramen_metadata::access::{Denied, TokenError, is_token};
 use duramen_model::Proof;
+use duramen_net::authenticator::{CallerAuthorizer, ScramExchangeAwaitingProof};
 use kafka_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };

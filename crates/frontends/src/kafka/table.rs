@@ -9,9 +9,9 @@ use super::{
     admin, faults, fetch, groups, metadata, offsets, produce, producer_id, sasl, share,
     topic_partitions, transactions, versions,
 };
-use crate::net::authenticator::RequiredAccess;
 use bytes::BytesMut;
 use duramen_metadata::access::Action;
+use duramen_net::authenticator::RequiredAccess;
 use duramen_observe::metrics::Protocol;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::{Decodable, Encodable};

@@ -1,12 +1,12 @@
 //! Checks the values in requests, and converts between protobuf and the types of [`duramen_api::queue`].
 
-use crate::refusal::Refusal;
 use duramen_api::queue::{
     DeliveryFailure, LeasedMessageAction, LeasedQueueMessage, MESSAGES_MAX, MessageId,
     MessageStatus, NAME_BYTES_MAX, Namespace, NewMessage, QueueStatus, REQUEST_BYTES_MAX,
     SHARDS_MAX, SettleMessageRequest, TIME_MAX,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::refusal::Refusal;
 use duramen_model::Payload;
 use pb::settled_message::Verdict as PbVerdict;
 use std::time::Duration;

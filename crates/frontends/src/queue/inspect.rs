@@ -3,11 +3,11 @@
 use super::convert::{limit, message_id, wire_delivery};
 use super::shard::AuthorizedNamespaceAccess;
 use super::{QueueRouter, WorkQueueCallerIdentity};
-use crate::refusal::Refusal;
 use duramen_api::queue::{
     BulkQueueAction, ListDelayedOrLeasedRequest, MessageListingCursor, QueueError, QueueMessageRef,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::refusal::Refusal;
 use duramen_metadata::access::Action;
 use duramen_model::DetailedReason;
 

@@ -17,13 +17,6 @@ mod stream;
 pub use merge::CrossShardDequeueState;
 pub use remote_shard::requested_shard;
 
-use super::refusal::Refusal;
-use crate::net::authenticator::{CachedPermissions, CallerAuthorizer};
-use crate::net::drain::GracefulShutdownSignal;
-use crate::net::per_thread::PerThread;
-use crate::net::quota::ClientQuotaEnforcer;
-use crate::peers::connection_pool::PeerConnectionPool;
-use crate::peers::router::at_leaders;
 use bytes::Bytes;
 use convert::{
     parse_settlement, shard_count, size, time, too_many, validate_messages, warnings,
@@ -36,9 +29,16 @@ use duramen_api::queue::{
 };
 use duramen_client::partition_of_key;
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::peers::connection_pool::PeerConnectionPool;
+use duramen_cluster::peers::router::at_leaders;
+use duramen_cluster::refusal::Refusal;
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_metadata::access::Action;
-use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{Clock, DetailedReason, Payload, TopicName};
+use duramen_net::authenticator::{CachedPermissions, CallerAuthorizer};
+use duramen_net::drain::GracefulShutdownSignal;
+use duramen_net::per_thread::PerThread;
+use duramen_net::quota::ClientQuotaEnforcer;
 use duramen_observe::{TraceContext, Tracer};
 use futures_util::future::join_all;
 use shard::AuthorizedNamespaceAccess;

@@ -1,9 +1,9 @@
 //! Forwards work queue requests to the node that leads their queue shard.
 
-use crate::peers::connection_pool::{PeerConnectionPool, with_topic_id};
-use crate::refusal::Refusal;
 use duramen_api::partition::LeaderHint;
 use duramen_client::wire::pb::duramen::v1::queue_client::QueueClient;
+use duramen_cluster::peers::connection_pool::{PeerConnectionPool, with_topic_id};
+use duramen_cluster::refusal::Refusal;
 use std::time::Duration;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;

@@ -4,12 +4,12 @@
 use super::QueueRouter;
 use super::convert::{limit, new_message, wire_delivery, wire_status};
 use super::remote_shard::RemoteQueueShard;
-use crate::refusal::Refusal;
 use duramen_api::queue::{
     BulkQueueAction, LEASE_DEFAULT, LeaseMessagesRequest, LeasedQueueMessage, Namespace,
     PeekReadyMessagesRequest, PeekReadyMessagesResponse, SettleMessageRequest,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::refusal::Refusal;
 use duramen_observe::{Attribute, TraceContext};
 use std::ops::Range;
 use std::sync::Arc;

@@ -3,10 +3,10 @@
 use super::QueueRouter;
 use super::previews::with_shard_timeout;
 use super::shard::AuthorizedNamespaceAccess;
-use crate::refusal::Refusal;
 use duramen_api::queue::QueueError;
 use duramen_client::partition_of_key;
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::refusal::Refusal;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use tonic::Code;

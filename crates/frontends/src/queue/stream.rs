@@ -2,10 +2,10 @@
 //! messages that it has agreed to receive.
 
 use super::{QueueRouter, WorkQueueCallerIdentity};
-use crate::net::response_memory::ResponseAccount;
-use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::refusal::Refusal;
 use duramen_metadata::access::Action;
+use duramen_net::response_memory::ResponseAccount;
 use std::pin::pin;
 use std::time::Duration;
 use tokio::sync::mpsc;

@@ -1,7 +1,6 @@
 //! The catalogue: the cluster metadata that the controller's Raft group replicates. Every node has a full copy.
 
 use super::access::Access;
-use super::directory_token::DirectoryToken;
 use super::overrides::PlacementOverrides;
 use super::quotas::UserQuotas;
 use super::recovery::Recoveries;
@@ -9,6 +8,7 @@ use super::revocations::Revocations;
 use super::shards::Shards;
 use super::topic_table::TopicTable;
 use super::users::Users;
+use duramen_model::DirectoryToken;
 use duramen_model::{
     Feature, GroupId, NodeId, NodeNames, NodeNotFound, Offset, PREVIOUS_PROTOCOL, ReplicaId,
     TERM_STEP, Term, TopicId, TopicName, find_node,

@@ -10,8 +10,8 @@ use super::check::REPLICATION_MAX;
 use super::command::{Command, Rejection};
 use super::overrides::PlacementOverrides;
 use super::voters::choose_voters;
-use crate::coverage_point;
-use crate::injected::{InjectedBug, is_injected};
+use duramen_hooks::coverage_point;
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_model::{AUDIT_TOPIC, GroupId, TopicName};
 
 // Only the internal topics of the following services can have their replication factor changed.

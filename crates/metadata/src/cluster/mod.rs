@@ -10,7 +10,6 @@ mod check;
 mod command;
 mod compaction;
 mod damage;
-mod directory_token;
 mod hidden_settings;
 mod insync;
 mod internal_topics;
@@ -50,7 +49,6 @@ pub use check::{
 pub use command::{Command, GroupReport, NodeReport, Outcome, Rejection, RejectionKind};
 pub use compaction::{CompactionSettings, MAY_COMPACT, RECORD_BYTES};
 pub use damage::{DAMAGED_LABEL, damaged_label};
-pub use directory_token::DirectoryToken;
 pub use hidden_settings::is_hidden_setting;
 pub use insync::acknowledged_copies;
 pub use internal_topics::INTERNAL_REPLICATION_MIN;

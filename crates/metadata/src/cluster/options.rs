@@ -1,11 +1,11 @@
 //! The changes of the catalogue's facts that concern neither nodes and topics, nor users and their quotas.
 
-use super::DirectoryToken;
 use super::catalogue::Catalogue;
 use super::command::Rejection;
 use super::overrides::{PlacementChange, PlacementOverrides};
 use super::recovery::{Recoveries, RecoveryStep};
 use super::revocations::RevocationList;
+use duramen_model::DirectoryToken;
 use duramen_model::{Feature, GroupId, NodeId, Offset, TopicId};
 use serde::{Deserialize, Serialize};
 use std::mem::{replace, take};

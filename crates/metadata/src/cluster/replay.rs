@@ -4,7 +4,7 @@ use super::catalogue::Catalogue;
 use super::command::{Outcome, Rejection};
 use super::record::{CatalogueRecord, CatalogueRecordDecodeError};
 use crate::access::{ANYONE, Action};
-use crate::{coverage_point, knob};
+use duramen_hooks::{coverage_point, knob};
 use duramen_model::{Disposition, Feature, Offset};
 use std::sync::Arc;
 

@@ -15,7 +15,7 @@ use super::catalogue::{
 use super::command::{Outcome, Rejection, RejectionKind};
 use super::hidden_settings::describes_cluster;
 use super::tables::TABLE_PARTITIONS;
-use crate::injected::{InjectedBug, is_injected};
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_model::{NodeId, Offset, ReplicaId, TERM_STEP, Term, TopicId, TopicName, is_majority};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;

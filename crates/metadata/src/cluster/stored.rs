@@ -4,13 +4,13 @@
 use super::access::Access;
 use super::catalogue::{Catalogue, GroupMembers, Node, Topic, TopicSettings};
 use super::command::Command;
-use super::directory_token::DirectoryToken;
 use super::overrides::PlacementOverrides;
 use super::quotas::UserQuotas;
 use super::recovery::Recoveries;
 use super::revocations::Revocations;
 use super::users::{User, Users};
 use crate::access::scram::SecretBytes;
+use duramen_model::DirectoryToken;
 use duramen_model::{FIRST_TOPIC, NodeId, TopicId, TopicName};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;

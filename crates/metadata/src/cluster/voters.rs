@@ -4,7 +4,7 @@
 use super::catalogue::{Catalogue, NodeState};
 use super::placement::{CLUSTER_NODES_MAX, CONTROLLER_VOTERS_MAX, rack};
 use super::view::ClusterSnapshot;
-use crate::injected::{InjectedBug, is_injected};
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_model::{GroupId, NodeId, ReplicaId, majority};
 use std::collections::BTreeMap;
 

@@ -35,7 +35,7 @@ pub use error::DataDirError;
 pub use ownership::check_ownership;
 pub use replicas::{ReplicaRecord, Replicas, ReplicasChange};
 
-use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_model::Feature;
 use duramen_model::offers_no_directory_sync;
 use parking_lot::Mutex;

@@ -8,7 +8,7 @@ use duramen_api::groups::{
     GROUP_BYTES_MAX, GroupError, GroupResponse, JoinGroupOutcome, JoinedMember,
     MemberDepartureReason, SESSION_TIMEOUT_MIN, SyncGroupOutcome, SyncGroupParams,
 };
-use duramen_metadata::coverage_point;
+use duramen_hooks::coverage_point;
 use duramen_model::Payload;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;

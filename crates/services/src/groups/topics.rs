@@ -5,7 +5,7 @@ use super::ClusterTopicsSnapshot;
 use super::group::ConsumerGroupWithOffsets;
 use super::step::GroupEventInputsAndEffects;
 use super::stored;
-use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_model::{TopicId, TopicName};
 use std::fmt;
 use std::sync::Arc;

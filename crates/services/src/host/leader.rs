@@ -20,8 +20,8 @@ use crate::state_machine::{
 use bytes::Bytes;
 use duramen_api::confirm::{ConfirmLeadershipError, confirm_leadership};
 use duramen_api::partition::{Ack, Partition, PartitionApi, PendingAck, ProduceError};
-use duramen_metadata::injected::{InjectedBug, is_injected};
-use duramen_metadata::{coverage_point, knob};
+use duramen_hooks::injected::{InjectedBug, is_injected};
+use duramen_hooks::{coverage_point, knob};
 use duramen_model::{Clock, Offset, Term};
 use duramen_observe::{Answer, MailLoad, Receipt, Stamp};
 use std::collections::HashSet;

@@ -21,7 +21,7 @@ use duramen_api::cluster_time::ClusterTime;
 use duramen_api::confirm::confirm_leadership;
 use duramen_api::partition::{Partition, PartitionApi, ReadError};
 use duramen_api::readers::Reader;
-use duramen_metadata::knob;
+use duramen_hooks::knob;
 use duramen_model::{Clock, Offset, Record, Term};
 use duramen_observe::hang::{HangSignal, HangWatch};
 use duramen_observe::{Answer, Handled, MailLoad, Receipt, Recorder, Stamp};

@@ -6,7 +6,7 @@
 use crate::state_machine::{KeyValueUpdate, PendingRequestId};
 use duramen_api::fast_commits::{FAST_COMMIT_MAX, FAST_COMMIT_MEMORY};
 use duramen_api::partition::{Ack, PendingAck, ProduceError};
-use duramen_metadata::{coverage_point, knob};
+use duramen_hooks::{coverage_point, knob};
 use duramen_model::Offset;
 use duramen_observe::Receipt;
 use std::collections::VecDeque;

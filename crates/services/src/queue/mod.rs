@@ -52,7 +52,7 @@ use duramen_api::queue::{
     PeekReadyMessagesRequest, PeekReadyMessagesResponse, QueueError, QueueStatus,
     TimeOrderedUniqueId,
 };
-use duramen_metadata::{coverage_point, knob};
+use duramen_hooks::{coverage_point, knob};
 use duramen_model::memory::MemoryPool;
 use duramen_model::{Chance, Timestamp};
 use outbox::JobResultOutbox;

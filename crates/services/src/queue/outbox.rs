@@ -15,7 +15,7 @@ use crate::memory::RoomToGrow;
 use crate::state_machine::KeyValueUpdate;
 use bytes::{BufMut, Bytes, BytesMut};
 use duramen_api::queue::{JobResultRecord, MessageId, RESULT_BYTES_MAX, TimeOrderedUniqueId};
-use duramen_metadata::coverage_point;
+use duramen_hooks::coverage_point;
 use duramen_model::{Chance, TERM_STEP, Term, Timestamp};
 use prost::Message;
 use std::collections::{BTreeMap, HashMap};

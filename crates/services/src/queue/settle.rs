@@ -10,7 +10,7 @@ use crate::state_machine::StateChangesAndResponses;
 use duramen_api::queue::{
     LeasedMessageAction, QueueError, SettleMessageRequest, TimeOrderedUniqueId,
 };
-use duramen_metadata::coverage_point;
+use duramen_hooks::coverage_point;
 use duramen_model::Timestamp;
 use std::collections::HashSet;
 

@@ -12,7 +12,7 @@ use super::unique::DeduplicationKeyIndex;
 use duramen_api::queue::{
     ANSWER_BYTES_MAX, DEAD_SUFFIX, MessageStatus, PeekReadyMessagesResponse, TimeOrderedUniqueId,
 };
-use duramen_metadata::coverage_point;
+use duramen_hooks::coverage_point;
 use duramen_model::Timestamp;
 use hashbrown::HashTable;
 use slab::Slab;

@@ -5,7 +5,7 @@ use super::stored::{MessageEventKind, StoredDeliveryState as State};
 use super::{QueueShard, QueueShardResponse, STEP_MESSAGES_MAX};
 use crate::state_machine::StateChangesAndResponses;
 use duramen_api::queue::{BulkQueueAction, DEAD_SUFFIX, QueueError, QueueMessageRef};
-use duramen_metadata::coverage_point;
+use duramen_hooks::coverage_point;
 
 /// The maximum number of slab indexes that one step of a purge or redrive scans. All queues share the slab, so a scan
 /// may pass many messages that belong to other queues.

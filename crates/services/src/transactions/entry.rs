@@ -9,8 +9,8 @@ use duramen_api::transactions::{
     PARTITIONS_MAX, ProducerIdAndEpoch, TIMEOUT_MAX, TransactionClientIdentity,
     TransactionDescription, TransactionError, TransactionParticipant, TransactionPhase,
 };
-use duramen_metadata::injected::{InjectedBug, is_injected};
-use duramen_metadata::{coverage_point, knob};
+use duramen_hooks::injected::{InjectedBug, is_injected};
+use duramen_hooks::{coverage_point, knob};
 use duramen_model::Timestamp;
 use duramen_model::batch::Marker;
 use std::collections::BTreeSet;

@@ -32,8 +32,8 @@ use duramen_api::transactions::{
     TransactionError, TransactionFilter, TransactionParticipant, TransactionPhase,
     TransactionRequest, TxnCoordinatorResponse,
 };
-use duramen_metadata::coverage_point;
-use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_hooks::coverage_point;
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_model::batch::Marker;
 use duramen_model::{Chance, Timestamp};
 use duramen_observe::metrics::Counter;

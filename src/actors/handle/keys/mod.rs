@@ -5,12 +5,12 @@ mod write;
 
 use super::stored::log_reset_error;
 use super::{PartitionHandle, RETRY_AFTER};
-use crate::log::LogError;
-use crate::log::batch::{self, BatchError, BatchLimits, Compression};
 use crate::partition::table::{KeyHash, KeyLookupResult, Table};
 use bytes::Bytes;
 use duramen_api::keys::{ANSWER_BYTES_MAX, IN_TRANSACTION, KeyValueRequestError};
 use duramen_api::partition::{Chunk, Isolation, PartitionApi, ReadError};
+use duramen_log::LogError;
+use duramen_log::batch::{self, BatchError, BatchLimits, Compression};
 use duramen_model::memory::MemoryCharge;
 use duramen_model::{Header, Offset, Payload, Record};
 use std::time::Duration;

@@ -2,12 +2,12 @@
 //! offsets with each step.
 
 use super::{KeyValueRequestError, PartitionHandle, RETRY_AFTER, WAIT_MAX};
-use crate::log::batch::{self, BatchError, DecompressedBatch};
 use bytes::Bytes;
 use duramen_api::partition::{
     Isolation, PartitionApi, ReadError, WIDE_GAP_OFFSETS, gap_start, until_stable,
 };
-use duramen_metadata::knob;
+use duramen_hooks::knob;
+use duramen_log::batch::{self, BatchError, DecompressedBatch};
 use duramen_model::Offset;
 use std::collections::HashMap;
 use std::ops::Range;

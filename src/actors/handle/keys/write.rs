@@ -2,20 +2,20 @@
 //! yet, the write waits in this module.
 
 use super::{IN_TRANSACTION, PartitionHandle, RETRY_AFTER, WAIT_MAX};
-use crate::actors::handle::check::{check_request, invalid};
-use crate::actors::raft::{
+use crate::handle::check::{check_request, invalid};
+use crate::partition::table::{KeyHash, KeyLookupResult, Table};
+use crate::raft::{
     IndexChanged, KeyWritePrecondition, ProposalBody, Propose, ProposeIf, UnmetPrecondition,
 };
-use crate::log::batch::BatchBuilder;
-use crate::partition::table::{KeyHash, KeyLookupResult, Table};
 use duramen_api::confirm::confirm_leadership;
 use duramen_api::keys::{KeyValueRequestError, KeyWriteOutcome, KeyWriteRequest};
 use duramen_api::partition::{PartitionApi, ProduceError};
+use duramen_log::batch::BatchBuilder;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 impl PartitionHandle {
-    pub(in crate::actors::handle) async fn write(
+    pub(in crate::handle) async fn write(
         &self,
         write: KeyWriteRequest,
     ) -> Result<KeyWriteOutcome, KeyValueRequestError> {
@@ -63,7 +63,7 @@ impl PartitionHandle {
     }
 
     /// Tells the raft actor that the table's index has changed, because proposals may be waiting for the index.
-    pub(crate) fn index_changed(&self) {
+    pub fn index_changed(&self) {
         // A failure to send is ignored, because a raft actor that is down has no waiting proposals.
         let _ = self.inner.raft.complete(IndexChanged);
     }

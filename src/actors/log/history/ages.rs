@@ -1,9 +1,9 @@
 //! The housekeeping step that keeps a replica's [`ClosingTimes`] up to date.
 
-use crate::actors::log::open_log::OpenLogWithJobState;
-use crate::actors::raft::ReadIndex;
-use crate::history::ClosingTimes;
-use crate::log::Local;
+use crate::log::open_log::OpenLogWithJobState;
+use crate::raft::ReadIndex;
+use duramen_history::ClosingTimes;
+use duramen_log::Local;
 use duramen_model::{Offset, Timestamp, with_causes};
 use slog::warn;
 use std::sync::Arc;

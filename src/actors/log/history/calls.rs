@@ -2,11 +2,11 @@
 //! the other actor crashes or is quarantined.
 
 use super::compaction_run::CompactionRunTask;
-use crate::actors::compactor::{CompactorActor, QueuePass};
-use crate::actors::tiering::{CallStore, TieringActor};
-use crate::history::tiering::{ObjectStoreRequest, ObjectStoreResponse};
-use crate::history::{CompactionFailure, CompactionRunOutcome};
+use crate::compactor::{CompactorActor, QueuePass};
 use crate::partition::published::Published;
+use crate::tiering::{CallStore, TieringActor};
+use duramen_history::tiering::{ObjectStoreRequest, ObjectStoreResponse};
+use duramen_history::{CompactionFailure, CompactionRunOutcome};
 use duramen_observe::Mail;
 use duramen_supervision::{ActorRef, AskError, Receives, Refused, Reply};
 use std::sync::Arc;

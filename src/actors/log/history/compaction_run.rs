@@ -1,15 +1,15 @@
 //! Executes one compaction run of a replica, on a thread that the compactor starts.
 
 use super::HistoryTaskDeps;
-use crate::actors::log::Work;
-use crate::actors::log::jobs::Report;
-use crate::history::{CompactionFailure, CompactionRunOutcome, Event};
-use crate::log::cold::Change;
-use crate::log::compact::{
+use crate::log::Work;
+use crate::log::jobs::Report;
+use duramen_history::{CompactionFailure, CompactionRunOutcome, Event};
+use duramen_log::cold::Change;
+use duramen_log::compact::{
     CompactionMode, CompactionRun, CompactionStepOutcome, TopicCompactionRules,
 };
-use crate::log::producers::Aborted;
-use crate::log::{LogError, LogView};
+use duramen_log::producers::Aborted;
+use duramen_log::{LogError, LogView};
 use duramen_model::Offset;
 use duramen_supervision::ExitReason;
 use parking_lot::Mutex;

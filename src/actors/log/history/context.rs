@@ -1,7 +1,7 @@
 //! The node-wide resources with which replicas manage their old records: the compactor, the count of running backups,
 //! and access to other nodes.
 
-use crate::actors::compactor::Compactor;
+use crate::compactor::Compactor;
 use bytes::Bytes;
 use duramen_api::image::ImageChannel;
 use duramen_model::memory::MemoryPool;
@@ -17,7 +17,7 @@ use tokio::sync::Notify;
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The cluster operations that retention and cold files depend on.
-pub(crate) trait ColdFilePeerClient: Send + Sync {
+pub trait ColdFilePeerClient: Send + Sync {
     /// Whether the node has caught up with the catalogue.
     fn is_current(&self) -> bool;
 
@@ -44,7 +44,7 @@ pub(crate) trait ColdFilePeerClient: Send + Sync {
 
 /// The state that all replicas of a node share for the retention and compaction of their records.
 #[derive(Default)]
-pub(crate) struct NodeHistoryState {
+pub struct NodeHistoryState {
     /// The node's compactor. It is `None` for a standalone log outside a node, which never requests compaction.
     pub compactor: Option<Compactor>,
     /// The pool that compaction runs charge for their key maps.
@@ -109,11 +109,11 @@ impl fmt::Debug for NodeHistoryState {
 
 /// Counts the running backups. While the count is above zero, no replica on this node removes or compacts records.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct RetentionHoldCounter(Arc<AtomicUsize>);
+pub struct RetentionHoldCounter(Arc<AtomicUsize>);
 
 /// A guard that stops retention and compaction on the whole node until it is dropped.
 #[derive(Debug)]
-pub(crate) struct RetentionHoldGuard(RetentionHoldCounter);
+pub struct RetentionHoldGuard(RetentionHoldCounter);
 
 impl RetentionHoldCounter {
     pub fn acquire(&self) -> RetentionHoldGuard {

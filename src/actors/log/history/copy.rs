@@ -1,11 +1,11 @@
 //! Copies the cold files that a leader's snapshot names. An interrupted copy resumes where it stopped.
 
 use super::{ColdFilePeerClient, HistoryTaskDeps};
-use crate::actors::log::Work;
-use crate::history::{ColdFileCopyOutcome, ColdFileCopySource, Event};
-use crate::log::LogError;
-use crate::log::cold::ColdFile;
-use crate::log::compact::CompactionRunProgress;
+use crate::log::Work;
+use duramen_history::{ColdFileCopyOutcome, ColdFileCopySource, Event};
+use duramen_log::LogError;
+use duramen_log::cold::ColdFile;
+use duramen_log::compact::CompactionRunProgress;
 use slog::info;
 use std::fmt;
 use std::future::poll_fn;

@@ -1,11 +1,11 @@
 //! Changes a replica's list of cold files. Every change runs as a job of the log, and holds the log's write fence.
 
 use super::ColdFileListChangeRequest;
-use crate::actors::log::open_log::OpenLogWithJobState;
-use crate::actors::log::worker::LogWorkerFailure;
-use crate::history::Event;
-use crate::log::cold::{Change, ColdList};
-use crate::log::{Local, LogError, Removed, ResetTo, RetentionInputs};
+use crate::log::open_log::OpenLogWithJobState;
+use crate::log::worker::LogWorkerFailure;
+use duramen_history::Event;
+use duramen_log::cold::{Change, ColdList};
+use duramen_log::{Local, LogError, Removed, ResetTo, RetentionInputs};
 use duramen_model::{Disposition, Offset};
 use duramen_observe::Wait;
 use slog::info;

@@ -3,21 +3,21 @@
 
 use super::compaction_run::CompactionRunTask;
 use super::{ColdFileCopyTask, ColdFileListChangeRequest, HistoryTaskDeps, calls};
-use crate::actors::compactor::{CancelPass, CompactorActor};
-use crate::actors::log::jobs::LogJob;
-use crate::actors::log::{LogActor, LogConfig, LogPlan};
-use crate::actors::tiering::SharedObjectStoreHandle;
-use crate::history::tiering::{ObjectStoreRequest, ReplicaTieringState, TieringDiagnosticEvent};
-use crate::history::{
+use crate::compactor::{CancelPass, CompactorActor};
+use crate::log::jobs::LogJob;
+use crate::log::{LogActor, LogConfig, LogPlan};
+use crate::partition::history::EventSink;
+use crate::partition::published::{Phase, Published};
+use crate::tiering::SharedObjectStoreHandle;
+use actix::prelude::*;
+use duramen_history::tiering::{ObjectStoreRequest, ReplicaTieringState, TieringDiagnosticEvent};
+use duramen_history::{
     ColdFileCopyOutcome, ColdFileCopySource, CompactionRunOutcome, Event, FollowerProgressTracker,
     HistoryCommand, HistoryInputs, HistoryStateMachine, LocalLogOffsetsAndSize,
     LogHousekeepingPlan, RemovalApproval,
 };
-use crate::log::cold::ColdList;
-use crate::log::compact::CompactionRunProgress;
-use crate::partition::history::EventSink;
-use crate::partition::published::{Phase, Published};
-use actix::prelude::*;
+use duramen_log::cold::ColdList;
+use duramen_log::compact::CompactionRunProgress;
 use duramen_model::{Offset, Term};
 use duramen_observe::Mail;
 use duramen_supervision::{ActorEnv, ActorRef, receives};

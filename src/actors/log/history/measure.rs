@@ -1,12 +1,12 @@
 //! The housekeeping step that prepares compaction. It closes the open segment if needed, and measures how much data is
 //! waiting to be compacted.
 
-use crate::actors::log::open_log::OpenLogWithJobState;
-use crate::history::{
+use crate::log::open_log::OpenLogWithJobState;
+use duramen_history::{
     CompactionBacklogQuery, LogHousekeepingOutcome, LogHousekeepingPlan, MeasuredCompactionBacklog,
 };
-use crate::log::LogError;
-use crate::log::compact::{CompactionBacklogSizes, Verdict, Wait};
+use duramen_log::LogError;
+use duramen_log::compact::{CompactionBacklogSizes, Verdict, Wait};
 use duramen_model::Offset;
 
 impl OpenLogWithJobState {

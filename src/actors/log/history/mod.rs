@@ -1,7 +1,7 @@
-//! Carries out what [`crate::history`] decides about a replica's old records.
+//! Carries out what [`duramen_history`] decides about a replica's old records.
 //!
 //! Start with [`log_actor`], where the log actor runs the state machine. It calls two other actors ([`calls`]):
-//! [`crate::actors::compactor`] executes compaction runs ([`compaction_run`]), and [`crate::actors::tiering`] makes the
+//! [`crate::compactor`] executes compaction runs ([`compaction_run`]), and [`crate::tiering`] makes the
 //! requests to the object store.
 //!
 //! Compaction and the copying of a leader's cold files ([`copy`]) write only new files, which are not in the replica's
@@ -19,9 +19,7 @@ mod measure;
 mod session;
 
 pub(crate) use compaction_run::ColdFileListChangeRequest;
-pub(crate) use context::{
-    ColdFilePeerClient, NodeHistoryState, RetentionHoldCounter, RetentionHoldGuard,
-};
+pub use context::{ColdFilePeerClient, NodeHistoryState, RetentionHoldCounter, RetentionHoldGuard};
 pub(crate) use copy::ColdFileCopyTask;
 pub(crate) use log_actor::HistoryEvent;
 pub(crate) use log_actor::HistoryRunner;

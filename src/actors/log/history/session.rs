@@ -2,13 +2,13 @@
 //! context is valid until the log actor stops.
 
 use super::{HistoryEvent, NodeHistoryState};
-use crate::actors::log::plan::{CounterIncrementGuard, LogPlan};
-use crate::actors::log::worker::LogWorker;
-use crate::history::{CompactionFailure, Event};
-use crate::log::cold::ColdFileStore;
-use crate::log::{Log, LogError};
+use crate::log::plan::{CounterIncrementGuard, LogPlan};
+use crate::log::worker::LogWorker;
 use crate::partition::history::PublishedHistory;
-use crate::tiering::{read_floor, save_floor};
+use duramen_history::objects::{read_floor, save_floor};
+use duramen_history::{CompactionFailure, Event};
+use duramen_log::cold::ColdFileStore;
+use duramen_log::{Log, LogError};
 use duramen_model::{Offset, with_causes};
 use duramen_supervision::{FenceToken, FencedDiskWriteGuard};
 use slog::warn;

@@ -3,10 +3,10 @@
 //! are placed first in the next entry, with at most one write per key.
 
 use super::{PendingProposal, ProposalOutcomes, ProposalQueue};
-use crate::actors::raft::messages::{KeyWritePrecondition, ProposeIf, UnmetPrecondition};
-use crate::log::producers::Verdict;
 use crate::partition::sequences::ProducerSequenceTracker;
 use crate::partition::table::{KeyHash, KeyLookupResult};
+use crate::raft::messages::{KeyWritePrecondition, ProposeIf, UnmetPrecondition};
+use duramen_log::producers::Verdict;
 use duramen_model::Term;
 use duramen_observe::Answer;
 use std::collections::HashSet;

@@ -6,20 +6,20 @@ mod conditions;
 use super::RaftPlan;
 use super::messages::{KeyWritePrecondition, ProposalBody, ProposalPermit, Propose};
 use super::traces::{AppendTraceSpan, ProposalTracer, QueuedProposalSpan};
-use crate::log::batch::{BatchBuilder, BatchFacts, ProducerBatch, ValidBatches};
-use crate::log::{EntryPayload, Placed};
 use crate::partition::ack_hold::AckHold;
 use crate::partition::gather::{FlushBatchingPolicy, FlushDecision};
 use crate::partition::published::TopicAppendSettings;
 use crate::partition::sequences::{
     BatchAdmissionDecision, BatchTransactionInfo, ProducerSequenceTracker, is_duplicate_of,
 };
-use crate::raft::EntryPayloadPlaceholder;
 use duramen_api::partition::{Ack, AckSender, PendingAck, ProduceError};
 use duramen_client::wire::peer::MESSAGE_BYTES_MAX;
+use duramen_log::batch::{BatchBuilder, BatchFacts, ProducerBatch, ValidBatches};
+use duramen_log::{EntryPayload, Placed};
 use duramen_model::{Durability, Offset, RaftIndex, Record, Timestamp};
 use duramen_observe::metrics::LogMetrics;
 use duramen_observe::{Answer, Receipt, TraceContext};
+use duramen_raft::EntryPayloadPlaceholder;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,12 +2,12 @@
 //! is printed, a test can produce immediately, and a cluster of three nodes survives the loss of any one.
 
 use super::{NewTopic, ReadinessCondition, TemporaryNodeArgs};
-use duramen::log::disk::{Disk, RealDisk};
 use duramen::node::Node;
 use duramen_api::control::ControlError;
 use duramen_api::partition::PartitionApi;
 use duramen_commands::support::stdout;
 use duramen_commands::{Failure, FailureClass};
+use duramen_log::disk::{Disk, RealDisk};
 use duramen_metadata::cluster::{Command, RejectionKind, ReplicaState, TopicSettings};
 use duramen_ops::settings::Settings;
 use serde_json::json;

@@ -1,7 +1,7 @@
 //! Tests the explanations for delayed writes, reads and membership changes in a cluster of several nodes.
 
 use super::*;
-use crate::partition::published::GrowingBacklog;
+use duramen_actors::partition::published::GrowingBacklog;
 use duramen_api::partition::ReplicaProgress;
 use duramen_model::{NodeId, RaftIndex, ReplicaId};
 

@@ -5,7 +5,7 @@ mod cluster;
 mod problems;
 
 use super::*;
-use crate::partition::service_failures::FailureSeries;
+use duramen_actors::partition::service_failures::FailureSeries;
 use duramen_api::partition::{PartitionState, PartitionStatus, ReplicaRole};
 use duramen_api::readers::{ReaderStatus, ReaderWait};
 use duramen_model::{Durability, Offset, Term, Timestamp};
@@ -169,7 +169,7 @@ fn a_single_flush_of_160_ms_is_no_slow_disk_but_several_are() {
     for (is_repeated, reason) in [(false, Reason::Serving), (true, Reason::SlowFlush)] {
         let took = Duration::from_millis(160);
         facts.slowest_flush =
-            Some(crate::actors::log::SlowFlush { took, behind: None, is_repeated });
+            Some(duramen_actors::log::SlowFlush { took, behind: None, is_repeated });
         assert_eq!(of_node(&facts).reason, reason);
     }
 }

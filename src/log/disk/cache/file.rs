@@ -1,7 +1,7 @@
 //! A file of a segment, which the cache may close once the segment is no longer written.
 
 use super::queue::{FileSlot, OpenFileQueue};
-use crate::log::disk::{Disk, DiskFile};
+use crate::disk::{Disk, DiskFile};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// A file that stays open until [`CachedFile::allow_closing`], or forever if its disk has no cache. `T` is the open
 /// file, with anything that is built from it.
 #[derive(Debug)]
-pub(in crate::log) struct CachedFile<T> {
+pub(crate) struct CachedFile<T> {
     pub path: PathBuf,
     slot: Arc<FileSlot<T>>,
     cache: Option<CacheMembership>,

@@ -6,11 +6,11 @@
 mod file;
 mod queue;
 
-pub(in crate::log) use file::CachedFile;
-pub(in crate::log) use queue::{FileSlot, OpenFileQueue};
+pub(crate) use file::CachedFile;
+pub(crate) use queue::{FileSlot, OpenFileQueue};
 
 use super::{Disk, DiskFile};
-use duramen_metadata::knob;
+use duramen_hooks::knob;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -41,7 +41,7 @@ pub struct FileCachingDisk {
 
 impl FileCachingDisk {
     /// Wraps `inner` for a process that may open `files_limit` files. The cache grows only while `may_grow` allows it.
-    pub(crate) fn new(inner: Arc<dyn Disk>, files_limit: usize, may_grow: DescriptorCheck) -> Self {
+    pub fn new(inner: Arc<dyn Disk>, files_limit: usize, may_grow: DescriptorCheck) -> Self {
         let share = files_limit / LIMIT_DIVISOR;
         let segment_files = knob!("log.open-segment-files", share.min(SEGMENT_FILES_MAX), [2, 6]);
         let cold_files = knob!("cold.open-files", (share / 2).min(COLD_FILES_MAX), [1, 3]);
@@ -54,7 +54,7 @@ impl FileCachingDisk {
     }
 
     /// Wraps `inner` with a cache of only a few files, which suits a program that reads one file after another.
-    pub(crate) fn minimal(inner: Arc<dyn Disk>) -> Self {
+    pub fn minimal(inner: Arc<dyn Disk>) -> Self {
         Self::new(inner, usize::MAX, Arc::new(|| false))
     }
 
@@ -80,7 +80,7 @@ impl FileCachingDisk {
 }
 
 /// Returns the queue that the cold files on `disk` share, or a new one if the disk has no cache.
-pub(in crate::log) fn cold_file_queue(disk: &dyn Disk) -> Arc<OpenFileQueue> {
+pub(crate) fn cold_file_queue(disk: &dyn Disk) -> Arc<OpenFileQueue> {
     match disk.file_cache() {
         Some(cache) => Arc::clone(&cache.cold_files),
         None => Arc::new(OpenFileQueue::new(COLD_FILES_MAX, Arc::new(|| true))),

@@ -13,7 +13,7 @@ const FILES_MIN: usize = 4;
 
 /// Holds a file while it is open. A reader keeps its own reference, so closing never interrupts a read.
 #[derive(Debug)]
-pub(in crate::log) struct FileSlot<T> {
+pub(crate) struct FileSlot<T> {
     file: ArcSwapOption<T>,
     was_used: AtomicBool,
 }
@@ -57,7 +57,7 @@ impl<T: Send + Sync> Evictable for FileSlot<T> {
 }
 
 /// A bounded set of open files. It does not own them, so dropping a slot closes its file at once.
-pub(in crate::log) struct OpenFileQueue {
+pub(crate) struct OpenFileQueue {
     files_max: usize,
     may_grow: DescriptorCheck,
     /// The next candidate for closing is at the front.

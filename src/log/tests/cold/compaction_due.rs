@@ -1,8 +1,8 @@
 //! Tests of when a compaction run is due.
 
 use super::replica::*;
-use crate::log::batch::BatchBuilder;
-use crate::log::compact::{CompactionMode, TopicCompactionRules, Verdict, Wait};
+use crate::batch::BatchBuilder;
+use crate::compact::{CompactionMode, TopicCompactionRules, Verdict, Wait};
 use duramen_model::Offset;
 
 fn verdict(replica: &Replica, rules: &TopicCompactionRules, hour: i64) -> Verdict {

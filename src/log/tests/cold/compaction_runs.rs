@@ -1,10 +1,10 @@
 //! Tests of which records a compaction run keeps, and of how it stops early.
 
 use super::replica::*;
-use crate::log::batch::{BatchBuilder, BatchHeader, Compression};
-use crate::log::compact::{CompactionMode, CompactionStepOutcome, TopicCompactionRules};
-use crate::log::disk::sim::{DiskCall, Errno, Fault};
-use crate::log::tests::harness::NOW;
+use crate::batch::{BatchBuilder, BatchHeader, Compression};
+use crate::compact::{CompactionMode, CompactionStepOutcome, TopicCompactionRules};
+use crate::disk::sim::{DiskCall, Errno, Fault};
+use crate::tests::harness::NOW;
 use duramen_model::{Offset, Timestamp};
 
 fn by_key() -> TopicCompactionRules {
@@ -151,7 +151,7 @@ fn a_full_disk_at_any_write_stops_a_pass_and_leaves_nothing_behind() {
                 {
                     replica.cold.switch(change, Offset(0))?;
                 }
-                Ok::<_, crate::log::LogError>(())
+                Ok::<_, crate::LogError>(())
             };
             let Err(error) = run() else {
                 assert!(nth > 3);

@@ -1,13 +1,13 @@
 //! Tests of cold files and of the list that tracks them: reading across offset gaps, corruption, copying and limits.
 
 use super::replica::*;
-use crate::log::batch::{self, BatchBuilder};
-use crate::log::cold::{ColdFileReader, ColdList};
-use crate::log::compact::{CompactionMode, TopicCompactionRules};
-use crate::log::disk::Disk;
-use crate::log::disk::sim::CrashMode;
-use crate::log::tests::harness::{NOW, directory};
-use crate::log::{LogError, ReadMode, ReadOutcome};
+use crate::batch::{self, BatchBuilder};
+use crate::cold::{ColdFileReader, ColdList};
+use crate::compact::{CompactionMode, TopicCompactionRules};
+use crate::disk::Disk;
+use crate::disk::sim::CrashMode;
+use crate::tests::harness::{NOW, directory};
+use crate::{LogError, ReadMode, ReadOutcome};
 use duramen_model::{Chance, Offset, Timestamp};
 
 fn compacted(seed: u64) -> Replica {

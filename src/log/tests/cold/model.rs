@@ -2,11 +2,11 @@
 //! give the same key-value map as replaying all the records that were ever appended.
 
 use super::replica::*;
-use crate::log::LogError;
-use crate::log::batch::{BatchHeader, ValidBatches};
-use crate::log::compact::{CompactionMode, TopicCompactionRules};
-use crate::log::disk::SimDisk;
-use crate::log::disk::sim::CrashMode;
+use crate::LogError;
+use crate::batch::{BatchHeader, ValidBatches};
+use crate::compact::{CompactionMode, TopicCompactionRules};
+use crate::disk::SimDisk;
+use crate::disk::sim::CrashMode;
 use duramen_model::Chance;
 
 /// Returns compaction settings whose key map holds only about a dozen keys, so that compaction takes several rounds.

@@ -1,15 +1,15 @@
 //! A test replica that operates a log and its cold files as a node does, and generators of batches to append to it.
 
-use crate::log::batch::ValidBatches;
-use crate::log::batch::{self, BatchBuilder, BatchHeader, BatchLimits, Compression, Marker};
-use crate::log::cold::{ColdFile, ColdFileStore, ColdList};
-use crate::log::compact::{
+use crate::batch::ValidBatches;
+use crate::batch::{self, BatchBuilder, BatchHeader, BatchLimits, Compression, Marker};
+use crate::cold::{ColdFile, ColdFileStore, ColdList};
+use crate::compact::{
     CompactionBacklogSizes, CompactionMode, CompactionRun, CompactionStepOutcome,
     TopicCompactionRules,
 };
-use crate::log::disk::{Disk, SimDisk};
-use crate::log::tests::harness::{NOW, directory, open, small};
-use crate::log::{Entry, EntryPayload, Log, LogError, ReadMode, ReadOutcome, ResetTo};
+use crate::disk::{Disk, SimDisk};
+use crate::tests::harness::{NOW, directory, open, small};
+use crate::{Entry, EntryPayload, Log, LogError, ReadMode, ReadOutcome, ResetTo};
 use bytes::Bytes;
 use duramen_model::{Chance, Offset, RaftIndex, Record, Term, Timestamp};
 use std::collections::BTreeMap;

@@ -1,10 +1,10 @@
 //! Tests of cold files with fixed-length rows. They are compared with an ordinary log that holds the same records.
 
 use super::replica::*;
-use crate::log::batch::{self, BatchBuilder, ValidBatches};
-use crate::log::compact::{CompactionMode, TopicCompactionRules};
-use crate::log::tests::harness::NOW;
-use crate::log::{ReadMode, ReadOutcome};
+use crate::batch::{self, BatchBuilder, ValidBatches};
+use crate::compact::{CompactionMode, TopicCompactionRules};
+use crate::tests::harness::NOW;
+use crate::{ReadMode, ReadOutcome};
 use duramen_model::{Chance, Offset, Timestamp};
 
 /// Generates batches of 1 to 3 fixed-length values whose timestamps are out of order.

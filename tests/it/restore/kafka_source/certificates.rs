@@ -2,7 +2,7 @@
 
 use super::broker::Broker;
 use super::{Migration, typed};
-use duramen::backup::kafka::KafkaSecurityConfig;
+use duramen_backup::kafka::KafkaSecurityConfig;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};

@@ -1,10 +1,10 @@
 //! The source changes, or enforces a quota, while it is copied.
 
 use super::{Migration, ends, succeeds};
-use duramen::backup::ProgressReporter;
-use duramen::backup::kafka::{self, KafkaBackupOptions, KafkaSecurityConfig, TopicSelection};
 use duramen::log::batch::BatchLimits;
 use duramen::testing::block_on;
+use duramen_backup::ProgressReporter;
+use duramen_backup::kafka::{self, KafkaBackupOptions, KafkaSecurityConfig, TopicSelection};
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::FetchResponse;
 use std::time::Duration;

@@ -8,8 +8,8 @@ mod notes;
 
 use super::{ends, typed};
 use broker::Broker;
-use duramen::backup::{self, Manifest};
 use duramen::testing::block_on;
+use duramen_backup::{self as backup, Manifest};
 use duramen_store::{Location, Store, StoreOptions};
 use std::path::PathBuf;
 use tempfile::TempDir;

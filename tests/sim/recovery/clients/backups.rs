@@ -8,7 +8,7 @@ use crate::rights::client_options;
 use crate::story::{self, PendingOperation};
 use crate::workloads::backups::{restore_as_node, verify};
 use crate::workloads::{BACKUPS, Step, Workload};
-use duramen::backup::{self, ClusterBackupOptions, ProgressReporter, VerifyDepth};
+use duramen_backup::{self as backup, ClusterBackupOptions, ProgressReporter, VerifyDepth};
 use duramen_sim::elapsed;
 use std::cell::RefCell;
 use std::rc::Rc;

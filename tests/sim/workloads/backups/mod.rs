@@ -17,12 +17,12 @@ use crate::operator::tracked_topic::{TopicModel, TrackedTopic};
 use crate::plan::{chance_for, pick, up_to};
 use crate::rights::{self, client_options};
 use crate::story::{self, PendingOperation};
-use duramen::backup::restore::{RestoreError, Restored as RestoreSummary, restore};
-use duramen::backup::{
-    self, ClusterBackupOptions, ClusterRestoreOptions, LatestBackupDownloader, ProgressReporter,
-    VerifyDepth,
-};
 use duramen::testing::Chance;
+use duramen_backup::restore::{RestoreError, Restored as RestoreSummary, restore};
+use duramen_backup::{
+    self as backup, ClusterBackupOptions, ClusterRestoreOptions, LatestBackupDownloader,
+    ProgressReporter, VerifyDepth,
+};
 use duramen_model::TopicName;
 use duramen_sim::{Machine, PowerCutDataLoss, elapsed};
 use duramen_store::Store;
@@ -361,7 +361,7 @@ pub async fn restore_as_node(cluster: &Cluster, node: usize, name: &str, taken: 
         restore(
             (&store, &runtime),
             manifest,
-            duramen::backup::restore::RestoreScope { topics: &[], offset_gap: Default::default() },
+            duramen_backup::restore::RestoreScope { topics: &[], offset_gap: Default::default() },
             path,
             &|_, _| {},
         )

@@ -4,7 +4,7 @@ use super::{MACHINES, RECOVERED, start_restored};
 use crate::cluster::Cluster;
 use crate::story;
 use crate::workloads::interleaving::{self, Driver};
-use duramen::backup::restore::Survivor;
+use duramen_backup::restore::Survivor;
 use duramen_sim::{Machine, PowerCutDataLoss};
 use std::path::Path;
 use std::time::Duration;

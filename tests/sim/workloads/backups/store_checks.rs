@@ -2,8 +2,10 @@
 
 use crate::plan::pick;
 use crate::story;
-use duramen::backup::{self, BackupError, LatestBackupDownloader, ProgressReporter, VerifyDepth};
 use duramen::testing::Chance;
+use duramen_backup::{
+    self as backup, BackupError, LatestBackupDownloader, ProgressReporter, VerifyDepth,
+};
 use duramen_store::Store;
 use std::collections::BTreeSet;
 use std::time::Duration;

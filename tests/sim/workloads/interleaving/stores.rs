@@ -8,9 +8,9 @@ use crate::cluster::Cluster;
 use crate::story;
 use crate::workloads::{ensure, report};
 use bytes::Bytes;
-use duramen::backup::Manifest;
 use duramen::log::cold::ColdFileReader;
 use duramen::log::{ReadMode, ReadOutcome};
+use duramen_backup::Manifest;
 use duramen_store::Store;
 use std::ops::Range;
 

@@ -8,7 +8,7 @@ use crate::replica_state::real_path;
 use crate::story;
 use duramen::log::cold::ColdFileReader;
 use duramen::log::{ReadMode, ReadOutcome};
-use duramen::tiering::TieredObject;
+use duramen_history::objects::TieredObject;
 use duramen_model::Offset;
 use duramen_sim::{Machine, elapsed, unobserved};
 use std::time::Duration;

@@ -3,13 +3,13 @@
 use super::SettingNormalizer;
 use crate::grpc::observe::check_text_length;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::net::authenticator::CallerAuthorizer;
-use duramen_frontends::refusal::Refusal;
+use duramen_cluster::refusal::Refusal;
 use duramen_metadata::access::{ANYONE, Action, Denied, Evaluator, Named, Policy, PolicyError};
 use duramen_metadata::cluster::{
     Catalogue, INTERNAL, Placement, Topic, TopicSettings, is_hidden_setting,
 };
 use duramen_model::{DetailedReason, GroupId, TopicName};
+use duramen_net::authenticator::CallerAuthorizer;
 use tonic::Request;
 use tonic::metadata::MetadataMap;
 

@@ -3,8 +3,8 @@
 use super::AdminService;
 use super::arguments::{find_topic, topic_name};
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::refusal::Refusal;
-use duramen_frontends::storage::integrity::CheckScope;
+use duramen_cluster::refusal::Refusal;
+use duramen_cluster::storage::integrity::CheckScope;
 use duramen_metadata::cluster::overrides::PlacementOverrides;
 use duramen_metadata::cluster::{Catalogue, ReplicaState};
 use duramen_model::{GroupId, NodeId, ReplicaId};

@@ -3,7 +3,7 @@
 use super::AdminService;
 use super::arguments::find_topic;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::refusal::Refusal;
+use duramen_cluster::refusal::Refusal;
 use duramen_metadata::cluster::Topic;
 use duramen_model::TopicName;
 

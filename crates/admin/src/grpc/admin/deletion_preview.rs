@@ -3,7 +3,7 @@
 use super::AdminService;
 use duramen_api::end_offsets::TIMES_MAX;
 use duramen_api::groups::TopicPartition;
-use duramen_frontends::refusal::Refusal;
+use duramen_cluster::refusal::Refusal;
 use duramen_metadata::cluster::{PROTOCOL, Topic, TopicSettings};
 use duramen_model::{
     Clock, DetailedReason, Offset, SystemClock, Timestamp, TopicName, is_majority,

@@ -2,11 +2,11 @@
 
 use super::AdminService;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::cluster::join_names;
-use duramen_frontends::net::authenticator::{CallerAuthorizer, NODES_NEED_PROOF};
-use duramen_frontends::refusal::Refusal;
+use duramen_cluster::refusal::Refusal;
+use duramen_cluster::view::join_names;
 use duramen_metadata::cluster::NodeState;
 use duramen_model::{DetailedReason, FIRST_TOPIC, NodeId};
+use duramen_net::authenticator::{CallerAuthorizer, NODES_NEED_PROOF};
 use futures_util::future::join_all;
 use pb::log_client::LogClient;
 use std::time::Duration;

@@ -2,10 +2,10 @@
 //! placeholder, because commands work out from the status whether a node can be stopped.
 
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::net::authenticator::CallerAuthorizer;
 use duramen_metadata::access::{Action, Denied};
 use duramen_metadata::cluster::Catalogue;
 use duramen_model::{AUDIT_TOPIC, TopicId};
+use duramen_net::authenticator::CallerAuthorizer;
 use std::collections::BTreeMap;
 
 /// The topics that a client may not describe, each with its placeholder.

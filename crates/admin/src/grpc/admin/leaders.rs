@@ -3,8 +3,8 @@
 use super::AdminService;
 use super::arguments::{AdminCaller, find_partition, topic_name};
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::refusal::Refusal;
 use duramen_frontends::grpc::deadline;
-use duramen_frontends::refusal::Refusal;
 use duramen_metadata::cluster::{Catalogue, Command, Placement, ReplicaState};
 use duramen_model::{GroupId, NodeId, ReplicaId};
 use std::time::Duration;

@@ -2,7 +2,7 @@
 //! some could otherwise keep keys that others have deleted.
 
 use super::{AdminCaller, AdminService};
-use duramen_frontends::refusal::Refusal;
+use duramen_cluster::refusal::Refusal;
 use duramen_metadata::cluster::{Catalogue, Command, Topic, TopicSettings};
 use duramen_model::{Offset, TopicName};
 use std::collections::{BTreeMap, BTreeSet};

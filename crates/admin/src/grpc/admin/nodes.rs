@@ -4,8 +4,8 @@ use super::AdminService;
 use super::arguments::AdminCaller;
 use crate::grpc::observe::check_text_length;
 use duramen_api::control::ControlError;
-use duramen_frontends::cluster::join_names;
-use duramen_frontends::refusal::Refusal;
+use duramen_cluster::refusal::Refusal;
+use duramen_cluster::view::join_names;
 use duramen_metadata::cluster::view::Room;
 use duramen_metadata::cluster::{
     Catalogue, Command, NodeState, PROTOCOL, ReplicaState, lost_without,

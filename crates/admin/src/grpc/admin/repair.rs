@@ -8,8 +8,8 @@
 use super::AdminService;
 use duramen_api::confirmed_catalogue::{ConfirmError, ConfirmedCatalogue};
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::refusal::Refusal;
 use duramen_frontends::grpc::deadline;
-use duramen_frontends::refusal::Refusal;
 use duramen_metadata::cluster::view::{RemovalRisk, ReplicaCondition, check_removal};
 use duramen_metadata::cluster::{Catalogue, Command};
 use duramen_model::{GroupId, Membership, NodeId, ReplicaId};

@@ -2,8 +2,8 @@
 
 use super::AdminService;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::peers::connection_pool::ON_OWN_BEHALF;
-use duramen_frontends::refusal::Refusal;
+use duramen_cluster::peers::connection_pool::ON_OWN_BEHALF;
+use duramen_cluster::refusal::Refusal;
 use duramen_metadata::cluster::Topic;
 use duramen_model::{NodeId, TopicName};
 use futures_util::future::join_all;

@@ -6,9 +6,9 @@ use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_api::groups::share::ShareSettingOverrides;
 use duramen_api::groups::{CommittedOffset, GroupError, GroupsApi, RestoredGroupOffsets};
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::cluster::CATALOGUE_BEHIND;
+use duramen_cluster::refusal::Refusal;
+use duramen_cluster::view::CATALOGUE_BEHIND;
 use duramen_frontends::grpc::{GrpcResult, deadline};
-use duramen_frontends::refusal::Refusal;
 use duramen_metadata::cluster::options::OptionChange;
 use duramen_metadata::cluster::{
     Catalogue, Command, LOCAL_RETENTION, PARTITIONS_MAX, Placement, RestoreStep, Topic,

@@ -3,8 +3,8 @@
 use super::AdminService;
 use super::arguments::{AdminCaller, find_topic};
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::refusal::Refusal;
 use duramen_frontends::grpc::deadline;
-use duramen_frontends::refusal::Refusal;
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::{Topic, TopicSettings, restoring_message};
 use duramen_model::{DetailedReason, TopicName};

@@ -5,12 +5,12 @@ use super::AdminService;
 use crate::users;
 use duramen_api::control::ControlError;
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::refusal::Refusal;
 use duramen_frontends::grpc::{GrpcResult, deadline};
-use duramen_frontends::net::authenticator::alter_user;
-use duramen_frontends::refusal::Refusal;
 use duramen_metadata::access::is_token;
 use duramen_metadata::access::scram::PASSWORD_BYTES_MAX;
 use duramen_metadata::cluster::{UserChange, check_user_name};
+use duramen_net::authenticator::alter_user;
 use tonic::{Request, Response};
 
 pub(super) async fn set(

@@ -8,7 +8,7 @@ use super::request::RegistryRequest;
 use super::work::RegistryRequestHandler;
 use duramen_api::schemas::RegistryState;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::net::authenticator::CallerAuthorizer;
+use duramen_net::authenticator::CallerAuthorizer;
 use serde_json::{Value, json};
 
 #[derive(Default)]

@@ -2,10 +2,6 @@
 //! client's behalf, and tells the client which partitions to read. The member leaves when the client's stream ends.
 
 use super::{GroupsService, range};
-use crate::cluster::join_names;
-use crate::groups::caller_permissions;
-use crate::net::authenticator::CachedPermissions;
-use crate::refusal::Refusal;
 use duramen_api::confirm::catch_up_if_unknown;
 use duramen_api::groups::{
     AssignmentProtocol, CONNECTION_LOST_REASON, CommitGroupOffsetsRequest, GroupError,
@@ -14,8 +10,12 @@ use duramen_api::groups::{
 };
 use duramen_api::topics::TopicError;
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::groups::caller_permissions;
+use duramen_cluster::refusal::Refusal;
+use duramen_cluster::view::join_names;
 use duramen_metadata::access::{Action, Denied};
 use duramen_model::TopicName;
+use duramen_net::authenticator::CachedPermissions;
 use pb::member_event::{Assigned, Committed, Event, Revoked};
 use pb::member_request::{JoinAs, Request};
 use std::convert::Infallible;

@@ -7,11 +7,6 @@ mod range;
 mod share;
 
 use super::{ConnectedClient, GrpcResponseStream, GrpcResult, deadline};
-use crate::groups::{caller_permissions, describe, visible};
-use crate::net::authenticator::CallerAuthorizer;
-use crate::net::drain::GracefulShutdownSignal;
-use crate::peers::router::concurrently;
-use crate::refusal::Refusal;
 use duramen_api::confirm::catch_up_if_unknown;
 use duramen_api::end_offsets::EndOffsetsApi;
 use duramen_api::groups::assigned::GroupType;
@@ -23,8 +18,13 @@ use duramen_api::lag::{self, GroupPartitionProgress, LagHistoryApi, OffsetTimest
 use duramen_api::partition::LeaderHint;
 use duramen_api::topics::Topics;
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::groups::{caller_permissions, describe, visible};
+use duramen_cluster::peers::router::concurrently;
+use duramen_cluster::refusal::Refusal;
 use duramen_metadata::access::Action;
 use duramen_model::{NodeId, Term, TopicName};
+use duramen_net::authenticator::CallerAuthorizer;
+use duramen_net::drain::GracefulShutdownSignal;
 use futures_util::StreamExt;
 use lag_report::{GroupLagReport, millis};
 use member::GrpcGroupMember;

@@ -2,9 +2,6 @@
 
 use super::lag_report::{self, millis};
 use super::{GroupsService, member};
-use crate::groups::caller_permissions;
-use crate::net::authenticator::CallerAuthorizer;
-use crate::refusal::Refusal;
 use duramen_api::groups::assigned::GroupType;
 use duramen_api::groups::share::{
     ShareGroup, ShareGroupConfig, ShareGroupError, ShareGroupRequest, ShareGroupResponse,
@@ -13,8 +10,11 @@ use duramen_api::groups::share::{
 use duramen_api::groups::{CommittedOffset, GroupError, TopicPartition};
 use duramen_api::lag::{self, GroupPartitionProgress, OffsetTimestampCache, share};
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::groups::caller_permissions;
+use duramen_cluster::refusal::Refusal;
 use duramen_metadata::access::Action;
 use duramen_model::{NodeId, Timestamp};
+use duramen_net::authenticator::CallerAuthorizer;
 use std::ops::Range;
 
 /// The maximum number of ranges of unacknowledged records that are listed for a share group's partition.

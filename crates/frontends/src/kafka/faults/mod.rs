@@ -15,9 +15,9 @@ pub(super) use inject::InjectedFaultEffects;
 pub(super) use rule::FaultableRequestKind;
 pub(super) use wrap::wrap;
 
-use crate::net::authenticator::CallerAuthorizer;
-use crate::refusal::Refusal;
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::refusal::Refusal;
+use duramen_net::authenticator::CallerAuthorizer;
 use parking_lot::Mutex;
 use rule::KafkaFaultRule;
 use slog::{Logger, info};

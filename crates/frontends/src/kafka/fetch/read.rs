@@ -9,13 +9,13 @@ use crate::kafka::errors::{Code, OK, read_error_code};
 use crate::kafka::leader::{NO_EPOCH, check_leads, confirmed_end};
 use crate::kafka::redirect::LeaderRedirects;
 use crate::kafka::session::KafkaSession;
-use crate::net::response_memory::{ReadReservation, ResponseAccount, ResponseCharge};
 use duramen_api::changes::ChangeSet;
 use duramen_api::partition::{Isolation, Partition, PartitionApi, ReadError};
 use duramen_api::producers::Marker;
 use duramen_api::readers::{Gone, ReaderWait};
 use duramen_metadata::access::Action;
 use duramen_model::{Offset, Timestamp};
+use duramen_net::response_memory::{ReadReservation, ResponseAccount, ResponseCharge};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -7,7 +7,7 @@
 use super::listing::FetchPartitionList;
 use super::request::{FetchRequest, NO_SESSION, OPENING_EPOCH, TopicNameOrId};
 use crate::kafka::errors::Code;
-use duramen_metadata::{coverage_point, knob};
+use duramen_hooks::{coverage_point, knob};
 use duramen_model::memory::{MemoryCharge, MemoryPool};
 use duramen_observe::metrics::{FetchMetrics, Metrics};
 use parking_lot::Mutex;

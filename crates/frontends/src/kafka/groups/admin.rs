@@ -1,12 +1,12 @@
 //! Handles Kafka's `ListGroups`, `DescribeGroups` and `DeleteGroups` requests.
 
 use super::{GroupClientConnection, OK, client_host, code, result_code};
-use crate::groups::{describe, visible};
-use crate::peers::router::concurrently;
 use duramen_api::groups::assigned::GroupType;
 use duramen_api::groups::{
     DescribedGroup, DescribedMember, GroupError, GroupRequest, ListedGroup, consumer,
 };
+use duramen_cluster::groups::{describe, visible};
+use duramen_cluster::peers::router::concurrently;
 use duramen_model::{Payload, TopicName};
 use futures_util::StreamExt;
 use kafka_protocol::error::ResponseError as Code;

@@ -2,13 +2,13 @@
 
 use super::consumer_protocol::check_epoch;
 use super::{GroupClientConnection, OK, membership, rejection_code, result_code};
-use crate::peers::router::concurrently;
 use duramen_api::groups::{
     CommitGroupOffsetsRequest, CommittedOffset, GroupError, GroupRequest, GroupResponse,
     POSITION_TEXT_BYTES_MAX, TopicPartition,
 };
 use duramen_api::transactions::TxnOffsetsRequest;
-use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_cluster::peers::router::concurrently;
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_model::TopicName;
 use futures_util::StreamExt;
 use kafka_protocol::error::ResponseError as Code;

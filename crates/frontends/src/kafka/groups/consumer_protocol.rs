@@ -3,13 +3,13 @@
 
 use super::{GroupClientConnection, OK, client_host, code, text};
 use crate::kafka::session::{KafkaSession, SharedKafkaFrontendState};
-use crate::peers::router::concurrently;
 use duramen_api::groups::assigned::{
     ConsumerGroup, ConsumerGroupError, ConsumerGroupMemberDetails, ConsumerGroupRequest,
     ConsumerGroupResponse, ConsumerHeartbeat, GroupType, MemberHeartbeatResponse,
     TopicIdPartitionSet, TopicPartitions,
 };
 use duramen_api::groups::{DescribedGroup, DescribedMember, GroupError, GroupMemberIdentity};
+use duramen_cluster::peers::router::concurrently;
 use duramen_model::{TopicId, TopicName};
 use futures_util::StreamExt;
 use kafka_protocol::error::ResponseError as Code;
@@ -109,27 +109,28 @@ pub async fn consumer_describe(
     request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
     let session = &*session;
-    let groups =
-        request.group_ids.into_iter().map(|id| async move {
-            let failed = |code: Code, reason: String| {
-                let group =
-                    describe_response::DescribedGroup::default().with_error_code(code.code());
-                group.with_error_message(Some(reason.into()))
-            };
-            let mut group =
-                match crate::groups::describe(session.groups(), &id, session.caller_permissions())
-                    .await
-                {
-                    Ok((group, Some(details))) => describe_group(session, group, details)
-                        .unwrap_or_else(|code| failed(code, code.to_string())),
-                    Ok((_, None)) => failed(Code::GroupIdNotFound, "it is a classic group".into()),
-                    Err(error) => failed(code(&error), error.to_string()),
-                };
-            if request.include_authorized_operations && group.error_code == OK {
-                group.authorized_operations = session.group_operations(&id);
-            }
-            group.with_group_id(id)
-        });
+    let groups = request.group_ids.into_iter().map(|id| async move {
+        let failed = |code: Code, reason: String| {
+            let group = describe_response::DescribedGroup::default().with_error_code(code.code());
+            group.with_error_message(Some(reason.into()))
+        };
+        let mut group = match duramen_cluster::groups::describe(
+            session.groups(),
+            &id,
+            session.caller_permissions(),
+        )
+        .await
+        {
+            Ok((group, Some(details))) => describe_group(session, group, details)
+                .unwrap_or_else(|code| failed(code, code.to_string())),
+            Ok((_, None)) => failed(Code::GroupIdNotFound, "it is a classic group".into()),
+            Err(error) => failed(code(&error), error.to_string()),
+        };
+        if request.include_authorized_operations && group.error_code == OK {
+            group.authorized_operations = session.group_operations(&id);
+        }
+        group.with_group_id(id)
+    });
     ConsumerGroupDescribeResponse::default().with_groups(concurrently(groups).collect().await)
 }
 

@@ -26,7 +26,6 @@ use crate::kafka::frame::{KafkaRequest, ResponseFrame};
 use crate::kafka::leader::{NO_EPOCH, check_leads};
 use crate::kafka::redirect::LeaderRedirects;
 use crate::kafka::session::KafkaSession;
-use crate::net::response_memory::ResponseCharge;
 use bytes::Bytes;
 use duramen_api::groups::share::{
     AckAndAcquireRequest, AckError, AcquiredRecordRange, LeaderReportedOffsets,
@@ -34,10 +33,11 @@ use duramen_api::groups::share::{
     RelayedShareResponse, ShareGroupConfig, ShareOffsetReset, WaitForRecordsRequest,
 };
 use duramen_api::partition::{Isolation, Partition, PartitionApi, ReadError};
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::Flow;
-use duramen_metadata::injected::{InjectedBug, is_injected};
 use duramen_model::{NodeId, Offset, Timestamp, TopicId, TopicName};
+use duramen_net::response_memory::ResponseCharge;
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use kafka_protocol::messages::ApiKey;

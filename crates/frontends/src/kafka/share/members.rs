@@ -4,12 +4,12 @@ use super::{share_rejection, unexpected};
 use crate::kafka::errors::KafkaError;
 use crate::kafka::groups::{GroupClientConnection, client_host};
 use crate::kafka::session::KafkaSession;
-use crate::peers::router::concurrently;
 use duramen_api::groups::DescribedMember;
 use duramen_api::groups::assigned::{MemberHeartbeatResponse, TopicIdPartitionSet};
 use duramen_api::groups::share::{
     ShareGroup, ShareGroupRequest, ShareGroupResponse, ShareHeartbeat, ShareMember,
 };
+use duramen_cluster::peers::router::concurrently;
 use duramen_model::{TopicId, TopicName};
 use futures_util::StreamExt;
 use kafka_protocol::messages::{

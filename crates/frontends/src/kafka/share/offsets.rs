@@ -5,12 +5,12 @@ use crate::kafka::errors::{Code, KafkaError, code_and_text};
 use crate::kafka::fields::FatalRequestError;
 use crate::kafka::groups::GroupClientConnection;
 use crate::kafka::session::KafkaSession;
-use crate::peers::router::concurrently;
 use duramen_api::groups::TopicPartition;
 use duramen_api::groups::share::{
     ShareGroup, ShareGroupRequest, ShareGroupResponse, SharePartition,
 };
 use duramen_api::lag::gaps;
+use duramen_cluster::peers::router::concurrently;
 use duramen_model::TopicName;
 use futures_util::StreamExt;
 use kafka_protocol::messages::{

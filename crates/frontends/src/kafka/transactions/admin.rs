@@ -3,15 +3,15 @@
 use super::code;
 use crate::kafka::errors::{Code, OK};
 use crate::kafka::session::KafkaSession;
-use crate::peers::router::concurrently;
-use crate::refusal::Refusal;
-use crate::transactions::audit_abort;
 use duramen_api::partition::PartitionApi;
 use duramen_api::topics::LocalOrRemotePartition;
 use duramen_api::transactions::{
     CoordinatorQueryScope, TransactionDescription, TransactionError, TransactionFilter,
     TransactionParticipant, TransactionPhase,
 };
+use duramen_cluster::peers::router::concurrently;
+use duramen_cluster::refusal::Refusal;
+use duramen_cluster::transactions::audit_abort;
 use duramen_metadata::access::{Action, Named};
 use futures_util::StreamExt;
 use kafka_protocol::messages::describe_transactions_response::{self, TopicData};

@@ -5,7 +5,7 @@ use super::{PlacementPlanner, PlannedPartition};
 use crate::cluster::catalogue::{Replica, ReplicaState};
 use crate::cluster::command::Command;
 use crate::cluster::view::{NodeImpairment, RemovalRisk, ReplicaCondition, Room, check_removal};
-use crate::injected::{InjectedBug, is_injected};
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_model::{GroupId, NodeId, ReplicaId};
 use std::cmp::Reverse;
 

@@ -3,7 +3,7 @@
 //! The planner, `partition repair` and `node remove` run it before they change the catalogue. Their view is always a
 //! little old, so the partition's leader runs it again just before it proposes the membership change.
 
-use crate::injected::{InjectedBug, is_injected};
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_model::{ReplicaId, majority};
 
 /// What one replica can do for its Raft group.

@@ -14,7 +14,7 @@ use duramen_api::groups::{
     GroupClientPermissions, GroupError, GroupResponse, LeavingMember, MEMBER_TEXT_BYTES_MAX,
     MEMBERS_MAX,
 };
-use duramen_metadata::coverage_point;
+use duramen_hooks::coverage_point;
 use std::time::Duration;
 
 /// The number of heartbeats per session timeout.

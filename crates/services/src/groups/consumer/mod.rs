@@ -38,7 +38,7 @@ use duramen_api::groups::assigned::{ConsumerGroupError, TopicIdPartitionSet};
 use duramen_api::groups::{
     CommittedOffset, GroupError, GroupMemberIdentity, GroupState, TopicPartition,
 };
-use duramen_metadata::coverage_point;
+use duramen_hooks::coverage_point;
 use duramen_model::TopicId;
 use member::ConsumerMemberState;
 use std::collections::BTreeMap;

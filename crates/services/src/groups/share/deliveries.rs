@@ -14,8 +14,8 @@ use duramen_api::groups::share::{
     AckError, AcquiredRecordRange, ShareAckKind, ShareAcknowledgement, ShareFetchId,
     ShareGroupConfig, ShareOffsetRange,
 };
-use duramen_metadata::coverage_point;
-use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_hooks::coverage_point;
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_model::TopicName;
 use std::sync::Arc;
 use std::time::Duration;

@@ -11,8 +11,8 @@ use duramen_api::groups::share::{
     PartitionAckAndAcquireRequest, PartitionAcquireOutcome, RelayedShareResponse, ShareFetchId,
     ShareOffsetReset, WaitForRecordsRequest,
 };
-use duramen_metadata::coverage_point;
-use duramen_metadata::injected::{InjectedBug, is_injected};
+use duramen_hooks::coverage_point;
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_model::TopicId;
 use std::collections::BTreeMap;
 use std::sync::Arc;

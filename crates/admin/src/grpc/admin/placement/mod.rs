@@ -10,11 +10,11 @@ use super::hidden_topics::HiddenTopics;
 use crate::users;
 use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_cluster::refusal::Refusal;
 use duramen_frontends::grpc::{GrpcResult, deadline};
-use duramen_frontends::net::authenticator::CallerAuthorizer;
-use duramen_frontends::refusal::Refusal;
 use duramen_metadata::cluster::options::OptionChange;
 use duramen_metadata::cluster::overrides::PlacementChange;
+use duramen_net::authenticator::CallerAuthorizer;
 use tonic::{Request, Response};
 
 impl AdminService {

@@ -5,7 +5,7 @@ use crate::grpc::admin::arguments::{AdminCaller, find_partition, topic_name};
 use duramen_api::blocking::blocking;
 use duramen_api::control::ControlError;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::refusal::Refusal;
+use duramen_cluster::refusal::Refusal;
 use duramen_metadata::cluster::Topic;
 use duramen_metadata::cluster::overrides::{PinState, PlacementChange};
 use duramen_metadata::cluster::planner::PlannerInputs;

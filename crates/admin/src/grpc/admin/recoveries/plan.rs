@@ -3,8 +3,8 @@
 use super::report::describe;
 use duramen_api::control::ControlError;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_frontends::cluster::join_names;
-use duramen_frontends::refusal::Refusal;
+use duramen_cluster::refusal::Refusal;
+use duramen_cluster::view::join_names;
 use duramen_metadata::cluster::recovery::{
     Consent, Recoveries, RecoveryStep, Survey, SurvivingReplica, needs_recovery,
 };

@@ -1,0 +1,149 @@
+//! Decides when a replica forgets idempotent producers, and charges its producer table to the node's memory budget.
+//!
+//! Ages are measured on the replica's monotonic clock, from a moment after it has applied a batch. They can only be
+//! underestimated, whatever the clients' timestamps and the nodes' dates say. A replica forgets a younger producer only
+//! if it has no room. If that producer may still retry, a leader rejects new producers instead. All replicas forget
+//! producers in the same order, that of their last batches in the log.
+
+use super::ProducerSequenceTracker;
+use super::retry_window::RetryWindow;
+use duramen_hooks::{coverage_point, knob};
+use duramen_log::producers::PRODUCER_MEMORY_BYTES;
+use duramen_model::Offset;
+use duramen_model::memory::{MemoryCharge, MemoryPool};
+use std::collections::VecDeque;
+use std::time::Duration;
+
+/// How long a producer is remembered after its last batch. This is Kafka's default for `producer.id.expiration.ms`.
+pub(super) const AGE_MAX: Duration = Duration::from_secs(24 * 3600);
+/// Replaces [`AGE_MAX`] while less than a quarter of the memory pool is free, to leave room for producers that may still
+/// retry. By default, Kafka's clients give up on a batch after at most five minutes.
+pub(super) const LOW_MEMORY_AGE_MAX: Duration = Duration::from_secs(10 * 60);
+/// The time between two steps, which is also the precision of ages.
+const STEP_INTERVAL: Duration = Duration::from_secs(60);
+/// The maximum number of producers that expire in one step.
+pub(super) const STEP_PRODUCERS_MAX: usize = 2000;
+/// The pause after a step that has reached [`STEP_PRODUCERS_MAX`].
+const BACKLOG_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Debug)]
+pub(crate) struct ProducerExpiry {
+    memory: MemoryCharge,
+    /// Each mark states that all batches below an offset were applied by a time. The oldest mark comes first.
+    marks: VecDeque<(Offset, Duration)>,
+    forgotten_before: Offset,
+    retry_window: RetryWindow,
+    /// The offset from which on no producer is forgotten for lack of memory.
+    protected_from: Option<Offset>,
+}
+
+impl ProducerExpiry {
+    pub fn new(pool: &MemoryPool) -> Self {
+        Self {
+            memory: pool.charge(0),
+            marks: VecDeque::new(),
+            forgotten_before: Offset(0),
+            retry_window: RetryWindow::default(),
+            protected_from: None,
+        }
+    }
+
+    /// Returns the offset from which on no batch has been forgotten for its age or for lack of memory.
+    pub fn forgotten_before(&self) -> Offset {
+        self.forgotten_before
+    }
+
+    /// Keeps the producers that may still retry, and decides whether a leader admits new ones. A follower cannot reject
+    /// a batch, so it exceeds its memory budget instead, since it may have to recognise those retries as the next leader.
+    pub fn protect_retries(
+        &mut self,
+        sequences: &mut ProducerSequenceTracker,
+        is_leader: bool,
+        now: Duration,
+    ) {
+        let recent_from = self.retry_window.advance(sequences.committed.applied_end(), now);
+        self.protected_from = Some(recent_from);
+        let pool = self.memory.pool();
+        sequences.protects_oldest = is_leader
+            && sequences.committed.next_to_evict().is_some_and(|offset| offset >= recent_from);
+        let is_full = sequences.protects_oldest && pool.free_bytes() < PRODUCER_MEMORY_BYTES;
+        if is_full && !sequences.rejects_new_producers {
+            pool.count_shortage();
+        }
+        sequences.rejects_new_producers = is_full;
+    }
+
+    /// Charges the table's current size. If its growth does not fit, the oldest producers make room for the new ones.
+    pub fn charge(&mut self, sequences: &mut ProducerSequenceTracker) {
+        let added_bytes = sequences.committed.memory_bytes().saturating_sub(self.memory.bytes());
+        if added_bytes > 0 {
+            let lacking_bytes = added_bytes.saturating_sub(self.memory.pool().free_bytes());
+            let excess = lacking_bytes.div_ceil(PRODUCER_MEMORY_BYTES);
+            let before = self.protected_from.unwrap_or(Offset(u64::MAX));
+            if self.forget(sequences, before, excess) > 0 {
+                self.memory.pool().count_shortage();
+            }
+        }
+        self.memory.resize(sequences.committed.memory_bytes());
+    }
+
+    /// Forgets expired producers. Returns the delay until the next step, or `None` if no more producers can expire.
+    pub fn step(
+        &mut self,
+        sequences: &mut ProducerSequenceTracker,
+        now: Duration,
+    ) -> Option<Duration> {
+        let applied = sequences.committed.applied_end();
+        if self.marks.back().is_none_or(|(end, _)| *end < applied) {
+            self.marks.push_back((applied, now));
+        }
+        let age_max = self.age_max();
+        let old_marks = self.marks.partition_point(|(_, at)| now.saturating_sub(*at) >= age_max);
+        let mut expired = 0;
+        if old_marks > 0 {
+            self.marks.drain(..old_marks - 1);
+            let (before, _) = self.marks[0];
+            expired = self.forget(sequences, before, STEP_PRODUCERS_MAX);
+            coverage_point!("producers.expired", expired > 0);
+        }
+        self.charge(sequences);
+        if !sequences.committed.has_grown() {
+            self.marks = VecDeque::new();
+            return None;
+        }
+        Some(if expired == STEP_PRODUCERS_MAX {
+            BACKLOG_INTERVAL
+        } else {
+            STEP_INTERVAL.min(age_max)
+        })
+    }
+
+    fn age_max(&self) -> Duration {
+        let pool = self.memory.pool();
+        if pool.free_bytes() < pool.bytes_max() / 4 {
+            return LOW_MEMORY_AGE_MAX;
+        }
+        knob!("producers.age", AGE_MAX, [Duration::from_secs(1), Duration::from_secs(8)])
+    }
+
+    /// Forgets up to `count_max` producers whose last batches begin below `before`, and returns their number.
+    fn forget(
+        &mut self,
+        sequences: &mut ProducerSequenceTracker,
+        before: Offset,
+        count_max: usize,
+    ) -> usize {
+        let mut count = 0;
+        while count < count_max
+            && let Some(offset) = sequences.committed.forget_oldest(before)
+        {
+            self.forgotten_before = self.forgotten_before.max(offset.next());
+            count += 1;
+        }
+        if count > 0 {
+            sequences.add_replay_work(count, 0);
+            sequences.is_unsaved |= !sequences.may_defer_save();
+        }
+        count
+    }
+}
