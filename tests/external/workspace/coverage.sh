@@ -13,7 +13,7 @@ export LLVM_PROFILE_FILE_NAME=duramen-%4m.profraw
 status=0
 cargo llvm-cov --locked --workspace --no-fail-fast --no-report "$@" || status=$?
 cargo llvm-cov report --lcov --summary-only --package 'duramen*' | awk -F: -v root="$PWD/" '
-  $1 == "SF" { split(substr($2, length(root) + 1), path, "/"); crate = path[1] == "crates" ? "duramen-" path[2] : "duramen" }
+  $1 == "SF" { split(substr($2, length(root) + 1), path, "/"); crate = path[1] == "crates" || path[2] ~ /^(actors|log)$/ ? "duramen-" path[2] : "duramen" }
   $1 == "LF" { lines[crate] += $2; lines["total"] += $2 }
   $1 == "LH" { hit[crate] += $2; hit["total"] += $2 }
   END {
