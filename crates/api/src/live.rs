@@ -50,7 +50,7 @@ impl LiveCluster {
             let is_removed = || {
                 self.image.now().nodes.get(&node).is_some_and(|it| it.state == NodeState::Removed)
             };
-            !connections.reaches(node) && (connections.misses(node) || is_removed())
+            !connections.reaches(node) && (connections.has_lost(node) || is_removed())
         };
         let leader = leader.filter(|leader| match &led_here {
             Some(members) => members.has_majority(|voter| voter == *leader || !is_lost(voter)),

@@ -93,6 +93,12 @@ pub trait Connections: Send + Sync + fmt::Debug {
     /// Returns whether an expected connection to a node is missing, because it was lost or cannot be established.
     fn misses(&self, node: NodeId) -> bool;
 
+    /// Like [`Connections::misses`], but false while the first connection is being opened, or one is being replaced on
+    /// purpose, as after a renewal of certificates.
+    fn has_lost(&self, node: NodeId) -> bool {
+        self.misses(node)
+    }
+
     /// Subscribes to established and lost connections. The default returns a closed channel.
     fn watch(&self) -> watch::Receiver<()> {
         watch::channel(()).1

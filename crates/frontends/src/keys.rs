@@ -35,8 +35,8 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tonic::Code;
 
-/// The maximum number of partitions whose records one request reads at once on this node, or searches anywhere. A
-/// table's other partitions confirm their leaders meanwhile.
+/// The maximum number of partitions or nodes from which one request reads records at once. A table's other partitions
+/// confirm their leaders meanwhile.
 const PARTITIONS_AT_ONCE: usize = 8;
 
 /// The caller, timeout and forwarding details of a request that reads or writes keys.
@@ -135,6 +135,10 @@ impl KeyValueRequestHandler {
             }),
             None => places.extend((0..topic.partitions).map(|partition| (partition, all()))),
         }
+        let mut found = vec![pb::KeyState::default(); request.keys.len()];
+        if topic.is_table && places.len() > 1 && !by.is_forwarded {
+            self.find_at_leaders(by, request, topic.id, &mut places, &mut found).await?;
+        }
         let turns = &Semaphore::new(PARTITIONS_AT_ONCE);
         let reads = stream::iter(places).map(|(partition, places)| async move {
             let keys = places.iter().map(|place| request.keys[*place].clone()).collect();
@@ -143,17 +147,8 @@ impl KeyValueRequestHandler {
         let at_once = if topic.is_table { ITEMS_AT_ONCE } else { PARTITIONS_AT_ONCE };
         // Results that waited for earlier ones would hold memory beyond the limit.
         let mut reads = reads.buffer_unordered(at_once);
-        let mut found = vec![pb::KeyState::default(); request.keys.len()];
         while let Some((states, places)) = reads.next().await {
-            places
-                .into_iter()
-                .zip(states?)
-                .for_each(|(place, state)| merge(&mut found[place], state));
-            if found.len() > 1
-                && found.iter().map(Message::encoded_len).sum::<usize>() > ANSWER_BYTES_MAX
-            {
-                return Err(KeyValueRequestError::TooLarge.into());
-            }
+            add_states(&mut found, places, states?)?;
         }
         // Do not report a key as missing from a stale read while this node is catching up. Its replicas may hold the
         // record without knowing yet that it is committed.
@@ -165,6 +160,68 @@ impl KeyValueRequestHandler {
         }
         let memory = self.response_memory.charge(found.iter().map(Message::encoded_len).sum());
         Ok(FoundKeys { states: found, memory })
+    }
+
+    /// Reads a table's partitions that have no replica here, with one call to each of their leaders. Removes the
+    /// partitions that it has read from `places`, and leaves those of a failed call to be read one by one.
+    async fn find_at_leaders(
+        &self,
+        by: &KeyValueCallerAndOptions<'_>,
+        args: &pb::GetKeysRequest,
+        topic_id: u32,
+        places: &mut BTreeMap<u32, Vec<usize>>,
+        found: &mut [pb::KeyState],
+    ) -> Result<(), Refusal> {
+        let mut by_leader = BTreeMap::<String, (Vec<u32>, Vec<usize>)>::new();
+        for (partition, own) in &*places {
+            let located = partition_by_id(&self.route.topics, &args.topic, topic_id, *partition)?;
+            if let LocalOrRemotePartition::Elsewhere(there) = located
+                && let Some(leader) = there.leader
+            {
+                let (partitions, all) = by_leader.entry(leader.rpc_addr).or_default();
+                partitions.push(*partition);
+                all.extend(own);
+            }
+        }
+        let calls = stream::iter(by_leader).map(|(address, (partitions, all))| async move {
+            let keys = all.iter().map(|place| args.keys[*place].clone()).collect();
+            let request = pb::GetKeysRequest {
+                topic: args.topic.clone(),
+                keys,
+                partition: None,
+                stale: args.stale,
+            };
+            (self.call_node(by, &address, topic_id, request).await, partitions, all)
+        });
+        let mut calls = calls.buffer_unordered(PARTITIONS_AT_ONCE);
+        while let Some((states, partitions, all)) = calls.next().await {
+            let Some(states) = states.ok().filter(|states| states.len() == all.len()) else {
+                continue;
+            };
+            add_states(found, all, states)?;
+            for partition in partitions {
+                places.remove(&partition);
+            }
+        }
+        Ok(())
+    }
+
+    async fn call_node(
+        &self,
+        by: &KeyValueCallerAndOptions<'_>,
+        address: &str,
+        topic_id: u32,
+        request: pb::GetKeysRequest,
+    ) -> Result<Vec<pb::KeyState>, PeerCallError> {
+        let send = |channel, request| async move {
+            KeysClient::new(channel)
+                .max_decoding_message_size(usize::MAX)
+                .get_keys(with_topic_id(request, topic_id))
+                .await
+        };
+        let response =
+            self.links.call_idempotent(address, by.timeout, by.auth.name(), request, send);
+        Ok(response.await?.keys)
     }
 
     /// Reads keys from this node's replica. If there is none or it cannot serve the read, tries the leader and then the
@@ -215,21 +272,11 @@ impl KeyValueRequestHandler {
             partition: Some(partition),
             stale: args.stale,
         };
+        // The semaphore is never closed.
+        let _turn = turns.acquire().await;
         for address in others {
-            let send = |channel, request| async move {
-                KeysClient::new(channel)
-                    .max_decoding_message_size(usize::MAX)
-                    .get_keys(with_topic_id(request, id))
-                    .await
-            };
-            match self
-                .links
-                .call_idempotent(&address, by.timeout, by.auth.name(), request.clone(), send)
-                .await
-            {
-                Ok(response) if response.keys.len() == request.keys.len() => {
-                    return Ok(response.keys);
-                }
+            match self.call_node(by, &address, id, request.clone()).await {
+                Ok(states) if states.len() == request.keys.len() => return Ok(states),
                 Ok(_) => {
                     refusal =
                         Refusal::unavailable(format!("the node at {address} has left out keys"))
@@ -382,6 +429,19 @@ fn state(
         version: if found { topic.version(partition, offset) } else { String::new() },
         other_partitions: Vec::new(),
     }
+}
+
+/// Adds the states of the keys at `places` to those that were found before.
+fn add_states(
+    found: &mut [pb::KeyState],
+    places: Vec<usize>,
+    states: Vec<pb::KeyState>,
+) -> Result<(), Refusal> {
+    places.into_iter().zip(states).for_each(|(place, state)| merge(&mut found[place], state));
+    if found.len() > 1 && found.iter().map(Message::encoded_len).sum::<usize>() > ANSWER_BYTES_MAX {
+        return Err(KeyValueRequestError::TooLarge.into());
+    }
+    Ok(())
 }
 
 /// Merges the states that two partitions hold for the same key into `known`. The record with the newer timestamp wins,

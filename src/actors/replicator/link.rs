@@ -127,6 +127,7 @@ impl PeerLink {
                 }
                 DisconnectReason::Broken(reason) => (reason, waits.next(&parts)),
             };
+            self.outbox.lose_peer();
             self.actor.complete(ConnectionLost { address: place.rpc_addr.clone(), reason });
             let mut pause = pin!(sleep(wait));
             loop {

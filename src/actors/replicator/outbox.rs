@@ -47,6 +47,7 @@ pub struct Outbox {
     entries: Mutex<EntryQueue>,
     /// Whether `entries` has changed since the connection last looked at it.
     has_unseen_entries: AtomicBool,
+    has_lost_peer: AtomicBool,
     entries_changed: Notify,
     connection_changes: watch::Sender<()>,
     pub counters: PeerCounters,
@@ -168,6 +169,7 @@ impl Outbox {
             not_empty: Notify::new(),
             entries: Mutex::new(EntryQueue::new(limits, memory)),
             has_unseen_entries: AtomicBool::new(false),
+            has_lost_peer: AtomicBool::new(false),
             entries_changed: Notify::new(),
             connection_changes,
             counters: PeerCounters::default(),
@@ -382,7 +384,20 @@ impl Outbox {
     /// Records that the peer has accepted the connection.
     pub fn connected(&self) {
         self.lock_state().connected = true;
+        self.has_lost_peer.store(false, Ordering::Release);
         self.connection_changes.send_replace(());
+    }
+
+    /// Records that the connection has broken, or that an attempt to open it has failed.
+    pub(super) fn lose_peer(&self) {
+        if !self.has_lost_peer.swap(true, Ordering::AcqRel) {
+            self.connection_changes.send_replace(());
+        }
+    }
+
+    /// Whether [`Outbox::lose_peer`] was called since the peer last accepted a connection.
+    pub(super) fn has_lost_peer(&self) -> bool {
+        self.has_lost_peer.load(Ordering::Acquire)
     }
 
     /// Whether there is a connection that the peer has accepted.

@@ -268,6 +268,10 @@ impl Connections for Peers {
         Peers::misses(self, node)
     }
 
+    fn has_lost(&self, node: NodeId) -> bool {
+        self.of(node).is_some_and(|peer| peer.outbox.has_lost_peer())
+    }
+
     fn watch(&self) -> watch::Receiver<()> {
         self.connection_changes.subscribe()
     }

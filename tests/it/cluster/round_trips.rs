@@ -2,6 +2,7 @@
 
 use super::super::frontends::kafka::Client;
 use super::super::frontends::kafka_groups::{group, position, topic};
+use bytes::Bytes;
 use duramen::testing::{Cluster, block_on};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_sim::{LatencyAndFaultConfig, elapsed, set_timing, simulate};
@@ -134,25 +135,40 @@ fn the_groups_of_a_request_are_read_together() {
     });
 }
 
-#[test]
-fn the_keys_of_a_table_are_read_together() {
-    simulate(|| {
-        let cluster = start();
-        let client = cluster.client(1);
-        // Node 1 leads a third of the partitions, and follows the others.
-        crate::keys::create(&client, (4 * PARTITIONS, 3), crate::keys::TABLE).unwrap();
-        cluster.until_healthy();
-        cluster.until_settled();
-        let keys = (0..ITEMS).map(|number| format!("key-{number}").into());
-        let request =
-            pb::GetKeysRequest { topic: "t".into(), keys: keys.collect(), ..Default::default() };
-        let read = || block_on(client.keys().get_keys(request.clone()));
-        cluster.until("all indexes are ready", |_| read().is_ok());
-        distant_nodes();
+fn assert_quick_read_of_keys(replicas: u32) {
+    let cluster = start();
+    let client = cluster.client(1);
+    crate::keys::create(&client, (4 * PARTITIONS, replicas), crate::keys::TABLE).unwrap();
+    cluster.until_healthy();
+    cluster.until_settled();
+    let keys: Vec<Bytes> = (0..ITEMS).map(|number| format!("key-{number}").into()).collect();
+    for key in keys.iter().step_by(100) {
+        let record =
+            pb::Record { key: Some(key.clone()), value: Some(key.clone()), ..Default::default() };
+        let put =
+            pb::PutKeyRequest { topic: "t".into(), record: Some(record), ..Default::default() };
+        cluster.until("it is stored", |_| block_on(client.keys().put_key(put.clone())).is_ok());
+    }
+    let request = pb::GetKeysRequest { topic: "t".into(), keys, ..Default::default() };
+    let read = || block_on(client.keys().get_keys(request.clone()));
+    cluster.until("all indexes are ready", |_| read().is_ok());
+    distant_nodes();
 
-        let began_at = elapsed();
-        assert_eq!(read().unwrap().keys.len(), ITEMS);
-        let time = elapsed() - began_at;
-        assert!(time <= 10 * ROUND_TRIP, "GetKeys took {time:?}");
-    });
+    let began_at = elapsed();
+    let states = read().unwrap().keys;
+    let time = elapsed() - began_at;
+    assert!(time <= 10 * ROUND_TRIP, "GetKeys took {time:?}");
+    let values: Vec<_> = states.into_iter().map(|state| state.record?.value).collect();
+    let stored = |(place, key): (usize, &Bytes)| (place % 100 == 0).then(|| key.clone());
+    assert_eq!(values, request.keys.iter().enumerate().map(stored).collect::<Vec<_>>());
+}
+
+#[test]
+fn the_keys_of_a_table_are_read_together_at_a_follower() {
+    simulate(|| assert_quick_read_of_keys(3));
+}
+
+#[test]
+fn the_keys_of_a_table_are_read_together_at_a_node_without_their_replicas() {
+    simulate(|| assert_quick_read_of_keys(1));
 }

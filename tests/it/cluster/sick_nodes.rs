@@ -324,6 +324,7 @@ fn a_quarantined_port_resets_new_connections_until_it_is_released() {
     let node = TestNode::start();
     for (name, address) in [("kafka", node.kafka_addr()), ("http", node.http_addr())] {
         let port = node.path(&format!("frontends/{name}"));
+        node.until("the front end has started", |node| node.generation(port.as_str()) > 0);
         block_on(node.tree().quarantine(&port, "a test")).unwrap();
         // Until it has drained, the front end may still accept a connection itself.
         node.until("the front end has exited", |node| node.last_exit(port.as_str()).is_some());

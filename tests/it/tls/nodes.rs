@@ -11,10 +11,11 @@ use duramen_client::{
     Client, ClientOptions, ClusterClient, ClusterOptions, Partitioning, ProducerOptions, Target,
 };
 use duramen_guards::tls::{Tls, TlsFiles};
-use duramen_model::{Record, Timestamp};
+use duramen_model::{GroupId, Record, Timestamp};
 use duramen_observe::Outcome;
-use duramen_sim::simulate;
+use duramen_sim::{LatencyAndFaultConfig, set_timing, simulate};
 use std::rc::Rc;
+use std::time::Duration;
 
 fn cluster(pki: &Rc<Pki>, nodes: usize) -> Cluster {
     let pki = Rc::clone(pki);
@@ -79,6 +80,28 @@ fn three_nodes_agree_and_pass_on_within_tls_and_survive_a_leader() {
     });
     cluster.crash(leader);
     assert_eq!(append(&addresses(&cluster), &ada, b"three"), 2);
+}
+
+#[test]
+fn a_follower_keeps_its_leader_while_it_reconnects_with_a_new_certificate() {
+    simulate(|| {
+        let pki = Rc::new(Pki::new());
+        let cluster = cluster(&pki, 3);
+        let ada = options(&pki.client("ada"));
+        create_orders(&cluster, &ada);
+        let leader = cluster.leader_of("orders", 0);
+        let leader_id = cluster.node(leader).cluster().control.node().unwrap();
+        let (_, follower) = cluster.nodes().find(|(number, _)| *number != leader).unwrap();
+        let view = follower.cluster();
+        let group =
+            GroupId::partition_of(view.control.catalogue().topics.get("orders").unwrap().id, 0);
+        // The handshakes must take longer than the interval at which the test looks.
+        let latency_max = Duration::from_millis(30);
+        set_timing(LatencyAndFaultConfig { latency_max, ..Default::default() });
+        pki.node(&view.control.catalogue().nodes[&view.control.node().unwrap()].name);
+        cluster.until("the follower reconnects", |_| follower.peers().misses(leader_id));
+        assert_eq!(view.leader(group).node, Some(leader_id));
+    });
 }
 
 #[test]

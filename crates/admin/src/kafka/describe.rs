@@ -25,6 +25,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use std::collections::{BTreeMap, BTreeSet};
+use tokio::sync::Mutex;
 
 /// Kafka's codes for the resource types that have settings.
 const TOPIC: i8 = 2;
@@ -251,24 +252,36 @@ pub async fn list_config_resources(
     response
 }
 
-/// How often a request names each resource. Its changes run concurrently, so two for one resource would have no order.
-/// Kafka rejects those too.
-struct NamedResources<'r>(BTreeMap<(i8, &'r str), usize>);
+/// Keeps the concurrent changes of one request apart.
+struct NamedResources<'r> {
+    counts: BTreeMap<(i8, &'r str), usize>,
+    /// All nodes share one throttle, so their changes keep the request's order.
+    node_turn: Mutex<()>,
+}
 
 impl<'r> NamedResources<'r> {
     fn of(resources: impl Iterator<Item = (i8, &'r str)>) -> Self {
         let mut counts = BTreeMap::new();
         resources.for_each(|resource| *counts.entry(resource).or_default() += 1);
-        Self(counts)
+        Self { counts, node_turn: Mutex::new(()) }
     }
 
-    fn is_repeated(&self, kind: i8, name: &'r str) -> bool {
-        self.0.get(&(kind, name)) > Some(&1)
+    /// Runs the change of a resource. Like Kafka, rejects a resource that the request names twice.
+    async fn change(
+        &self,
+        kind: i8,
+        name: &'r str,
+        change: impl Future<Output = Result<(), KafkaError>>,
+    ) -> Result<(), KafkaError> {
+        if self.counts.get(&(kind, name)) > Some(&1) {
+            return Err((
+                Code::InvalidRequest,
+                "the request names the resource more than once".into(),
+            ));
+        }
+        let _turn = if kind == NODE { Some(self.node_turn.lock().await) } else { None };
+        change.await
     }
-}
-
-fn named_twice() -> KafkaError {
-    (Code::InvalidRequest, "the request names the resource more than once".into())
 }
 
 /// Serves `IncrementalAlterConfigs`, which changes only the settings that the request names.
@@ -296,8 +309,10 @@ pub async fn incremental_alter_configs(
         });
         let edits: Option<Vec<_>> = edits.collect();
         let altered = match edits {
-            _ if named.is_repeated(kind, name) => Err(named_twice()),
-            Some(edits) => alter(session, kind, name, &edits, false, request.validate_only).await,
+            Some(edits) => {
+                let change = alter(session, kind, name, &edits, false, request.validate_only);
+                named.change(kind, name, change).await
+            }
             None => Err((Code::InvalidRequest, "an operation is unknown, or has no value".into())),
         };
         let (code, message) = code_and_text(&altered);
@@ -327,11 +342,8 @@ pub async fn alter_configs(
         let edits =
             resource.configs.iter().map(|c| (&*c.name, ConfigEdit::Set(c.value.as_deref())));
         let edits: Vec<_> = edits.collect();
-        let altered = if named.is_repeated(kind, name) {
-            Err(named_twice())
-        } else {
-            alter(session, kind, name, &edits, true, request.validate_only).await
-        };
+        let change = alter(session, kind, name, &edits, true, request.validate_only);
+        let altered = named.change(kind, name, change).await;
         let (code, message) = code_and_text(&altered);
         alter_configs_response::AlterConfigsResourceResponse::default()
             .with_error_code(code)

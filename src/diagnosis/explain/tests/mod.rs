@@ -468,6 +468,6 @@ fn a_failing_service_reports_the_time_since_its_first_failure() {
     facts.partitions[0].service_failures =
         Some(FailureSeries { count: 3, since: ago(15_000), last: NOW, reason: "full".into() });
     let explanation = of_partition(&facts);
-    assert_eq!(explanation.reason, Reason::ServiceFailing);
+    assert_eq!(explanation.reason.code(), "service_failing");
     assert_eq!(explanation.since, Some(Duration::from_secs(15)));
 }

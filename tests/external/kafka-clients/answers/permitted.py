@@ -51,7 +51,7 @@ IN_ANY_REQUEST = [
         ("ApiVersions: an invalid name: ErrorCode", 42, 0),
         ("CreateTopics: a name that collides, second: *ErrorCode", 17, 0),
         ("CreateTopics: a null value: *ErrorCode", 40, 0),
-        (f"{ALTER}: a trial with (a null value|a setting twice|a topic twice): *ErrorCode", 42, 0),
+        (f"{ALTER}: a trial with (a null value|a setting twice): *ErrorCode", 42, 0),
         ("DeleteTopics: name and id: *ErrorCode", 42, 0),
         "DeleteTopics: twice: Responses[twice*",
         "DescribeTopicPartitions: (a cursor in another topic|a negative cursor): Topics*",

@@ -471,6 +471,11 @@ fn a_lost_connection_is_reported_before_gossip_notices() {
 #[test]
 fn a_partition_without_a_majority_is_described_without_a_leader() {
     let cluster = all_alive();
+    let view = &cluster.service.view;
+    let voters =
+        view.control.catalogue().placement(GroupId::LOG).unwrap().voters().collect::<Vec<_>>();
+    let members = Arc::new(duramen_model::Membership::of(voters));
+    view.live.leaders.leads_here(GroupId::LOG, Term(1), ReplicaId::FIRST, members);
     cluster.missed.0.lock().insert(NodeId(2));
     assert_eq!(cluster.status().topics[0].partitions[0].leader, 1);
     cluster.missed.0.lock().insert(NodeId(3));
