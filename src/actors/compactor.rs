@@ -1,7 +1,7 @@
 //! The compactor actor. It queues the compaction runs of all replicas on a node and executes them one at a time, each
 //! on a thread of its own.
 //!
-//! A replica gets exactly one result for every [`QueuePass`] that it sends. Normally that is the outcome of the
+//! A replica gets exactly one result for every `QueuePass` that it sends. Normally that is the outcome of the
 //! compaction run. If the actor stops before the run has begun, the reply channel is closed instead, and the replica
 //! decides when to retry.
 

@@ -1,7 +1,7 @@
 //! A node in this process: [`Node::start`] builds it from its settings, and [`Node`] is its API. The binary is a thin
 //! `main` on top.
 //!
-//! `start/` builds the supervision tree from the other modules of the crate, and `running.rs` has the methods of a
+//! `start/` builds the supervision tree from the components of the other crates, and `running.rs` has the methods of a
 //! running node. `ARCHITECTURE.md` shows the tree, and the code of each actor.
 
 mod housekeeping;

@@ -1,4 +1,4 @@
-//! The smallest replicated service, built as ARCHITECTURE.md says: counters that add up. Each answer
+//! The smallest replicated service, built as docs/dev/recipes.md says: counters that add up. Each answer
 //! is the counter's new value, and no acknowledged addition is lost or counted twice.
 
 use crate::frontends::memory::MemoryPartition;

@@ -79,7 +79,7 @@ pub(super) fn reset_on_close(tcp: &impl AsFd, is_reset: bool) {
 }
 
 impl SocketShutdownHandle {
-    /// Calls [`reset_on_close`], unless the stream has been dropped. Only the stream's own thread may call this.
+    /// Calls `reset_on_close`, unless the stream has been dropped. Only the stream's own thread may call this.
     pub fn reset_on_close(&self, is_reset: bool) {
         if let Some(shared) = self.0.upgrade() {
             reset_on_close(shared.lock().tcp(), is_reset);

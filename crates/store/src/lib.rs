@@ -4,6 +4,10 @@
 //! An object appears whole and durable, or not at all. Every request has a timeout and is retried for a bounded time.
 //! An unreachable store is never mistaken for an empty one. However, a server may return an incomplete listing, so only
 //! a request for an object proves that it is absent.
+//!
+//! `object_store` speaks S3 over our own HTTP client (`transport.rs`), with our own retries (`retry.rs`) and checks of
+//! responses (`exchange.rs`). The directory store is our own code, and cleans up after interrupted uploads. `memory.rs` is
+//! a store with fault injection, for tests.
 
 mod backend;
 mod directory;

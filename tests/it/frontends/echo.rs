@@ -1,4 +1,4 @@
-//! The smallest protocol, built as ARCHITECTURE.md says: each line from a client is appended,
+//! The smallest protocol, built as docs/dev/recipes.md says: each line from a client is appended,
 //! and echoed with its offset once it is stored.
 
 use crate::harness::{self, binary::http, on_a_system, silent};

@@ -33,7 +33,7 @@ pub struct NamedListener {
     pub socket: Arc<BoundSocket>,
     /// The address that the socket is bound to.
     pub addr: SocketAddr,
-    /// The node label in which nodes announce this listener's address. See [`listener_label`].
+    /// The node label in which nodes announce this listener's address. See `listener_label`.
     pub label: String,
     /// The address advertised for this node to the listener's clients. If `None`, they get the address they connected
     /// to.

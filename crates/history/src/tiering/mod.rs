@@ -2,7 +2,7 @@
 //!
 //! Start with `state.rs`, which holds a replica's knowledge of its objects. A replica works on the store in *sync
 //! cycles* (also called turns), each a short sequence of requests: `plan.rs` decides when a cycle is due, and
-//! `sync_cycle.rs` decides which requests it needs. [`duramen_actors::tiering`] makes those requests.
+//! `sync_cycle.rs` decides which requests it needs. `duramen_actors::tiering` makes those requests.
 
 mod plan;
 mod state;

@@ -38,7 +38,7 @@ impl ReplicaIdentityFile {
         Self::read_file(disk, &directory.join(MARKER_FILE))
     }
 
-    /// Returns whether [`drop_files`] has begun to remove this replica from the directory. Blocks on disk I/O.
+    /// Returns whether `drop_files` has begun to remove this replica from the directory. Blocks on disk I/O.
     pub fn is_dropped(self, disk: &dyn Disk, directory: &Path) -> bool {
         Self::read_file(disk, &directory.join(DROPPED_MARKER_FILE))
             .is_ok_and(|mark| mark == Some(self))

@@ -5,7 +5,7 @@
 //! participants, `watch.rs` finishes transactions that timed out or were left by an earlier coordinator, and `pause.rs`
 //! pauses commits for a backup. `orphans.rs` aborts the transactions that a recovery has left without a coordinator.
 //!
-//! A partition admits batches and markers by the rules in [`duramen_actors::partition::sequences`].
+//! A partition admits batches and markers by the rules in `duramen_actors::partition::sequences`.
 
 pub mod coordinator;
 mod markers;

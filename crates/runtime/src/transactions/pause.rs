@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 const REPORTED_COMMITS_MAX: usize = 3;
 
 /// A guard that stops this node's coordinators from committing transactions. Commits resume when the guard is dropped,
-/// or after [`PAUSE_MAX`].
+/// or after `PAUSE_MAX`.
 pub struct CommitPauseGuard {
     transactions: LocalTransactionCoordinators,
     /// The channel that releases the pause. Its receiver is dropped when the pause expires.
