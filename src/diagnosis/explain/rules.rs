@@ -200,7 +200,10 @@ fn limit_replication_problems(found: &mut Vec<Explanation>) {
         if more > 0
             && let Some(first) = found.iter_mut().find(|one| one.reason == reason)
         {
-            first.sentence += &format!("; the same is true of {}", plural(more, "more partition"));
+            first.sentence += &format!(
+                "; not listed: {} with this kind of problem",
+                plural(more, "more partition")
+            );
         }
     }
 }

@@ -109,9 +109,10 @@ test("paging alerts come first, and nodes have names", async ({ page, nodes }) =
   await expect(page.locator(".finding")).toHaveText([/^page.*at n1.*#a-disk-is-full/, /^warning.*n2 \(node 2\)/]);
   const held = { ...alert, kind: "open_transaction", severity: "warning", subject: "partitions" };
   alerts.push(
-    ...["a/0: for 61 s", "a/0: for 62 s", "b/0: for 70 s", "a/0: for 1 s; 2 partitions are affected"].map(
-      (sentence) => ({ ...held, sentence }),
-    ),
+    { ...held, partition: "a/0", sentence: "a/0: for 61 s" },
+    { ...held, partition: "a/0", sentence: "a/0: for 62 s" },
+    { ...held, partition: "b/0", sentence: "b/0: for 70 s" },
+    { ...held, partition: "", sentence: "a/0: for 1 s; 2 partitions are affected" },
   );
   await expect(page.locator(".finding", { hasText: "open transaction" })).toHaveText([/a\/0/, /b\/0/, /2 partitions/]);
   await follow("a-disk-is-full");

@@ -22,6 +22,8 @@ test.describe("on three nodes", () => {
     await follow("Partitions");
     await sees(/Details of the topic are missing.*not permitted/);
     await look(page, "team-topic");
+    await follow("Overview");
+    await sees(/Your topics\s*1\s*Their partitions\s*1/);
   });
 
   test("a denied page opens by itself once it is permitted, and tries ever less often", async ({ page }) => {

@@ -54,7 +54,11 @@ impl LastingProblems {
                 problem.subject = ProblemSubject::Partitions(names.collect());
             }
             if same.len() > 1 {
-                problem.sentence += &format!("; {} partitions are affected", same.len());
+                // Only the controller's name has no number.
+                let count = same.iter().filter(|one| one.subject.to_string().contains('/')).count();
+                let noun = if count == 1 { "partition" } else { "partitions" };
+                let controller = if count < same.len() { " and the controller" } else { "" };
+                problem.sentence += &format!("; {count} {noun}{controller} are affected");
             }
             problem
         };
@@ -96,6 +100,16 @@ mod tests {
     fn an_alert_outlives_one_look_without_its_problem() {
         let raised = play(&[&[0], &[0], &[0], &[], &[0], &[], &[]]);
         assert_eq!(raised, ["", "", "orders/0", "orders/0", "orders/0", "orders/0", ""]);
+    }
+
+    #[test]
+    fn the_controller_is_not_counted_as_a_partition() {
+        let subject = ProblemSubject::Partition("controller".into());
+        let found = vec![Problem::new(Reason::NoLeader, subject, "it"), leaderless(&0)];
+        let mut problems = LastingProblems::default();
+        problems.observe(found.clone(), Duration::ZERO);
+        problems.observe(found, Duration::from_secs(60));
+        assert_eq!(problems.list()[0].sentence, "it; 1 partition and the controller are affected");
     }
 
     #[test]

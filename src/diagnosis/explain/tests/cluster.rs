@@ -146,7 +146,9 @@ fn a_thousand_partitions_with_the_same_trouble_are_counted_and_a_few_named() {
     facts.partitions = vec![facts.partitions[0].clone(); 1000];
     let explanation = of_node(&facts);
     assert!(
-        explanation.sentence.ends_with("; the same is true of 995 more partitions"),
+        explanation
+            .sentence
+            .ends_with("; not listed: 995 more partitions with this kind of problem"),
         "{explanation:?}"
     );
     assert_eq!(explanation.also.len(), 4);

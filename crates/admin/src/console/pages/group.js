@@ -112,7 +112,7 @@ export function group() {
         {},
         chart("Lag", lags, count),
         chart("Oldest unread record", ages, millis),
-        chart("Records committed", read, perSecond(count)),
+        chart("Committed or skipped", read, perSecond(count)),
       ),
       ...(group.group_type === "share" ? deliveries(group) : [positions(group)]),
       group.members.length > 0 &&

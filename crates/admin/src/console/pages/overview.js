@@ -10,6 +10,7 @@ import { alertOf, distinct, explanation, lostNodes, pagesFirst, troubles } from 
 import { bytes, count, millis, percent, perSecond } from "../format.js";
 import { isHidden, isInternal, nodesUp } from "../gather.js";
 import { allAlerts, allUsage, appendedInCluster } from "../members.js";
+import { lacks } from "../permissions.js";
 import { badge, card, empty, facts, firstOf, heading, link, muted, warnings } from "../widgets.js";
 
 /** The metrics cost the node more than all other requests of this page together, so not every poll fetches them. */
@@ -111,6 +112,7 @@ async function load(nodeMetrics) {
   const me = status?.nodes.find(({ id }) => id === status.node);
   const listed = status ?? (await optional(call("Admin/ListTopics")));
   const topics = listed?.topics.filter((topic) => !isInternal(topic) && !isHidden(topic.name)) ?? cluster.topics;
+  const isPartial = lacks("describe") || listed?.topics.some(({ name }) => isHidden(name));
   const drawCharts = local && charts(local.charts, appendedInCluster(usage.responses));
   // A node that is down reports neither alerts nor usage. Show only one notice for it.
   const missing = raised?.missing.length ? raised.missing : now ? usage.missing : [];
@@ -129,8 +131,8 @@ async function load(nodeMetrics) {
       {},
       facts({
         Nodes: status ? link(nodesUp(status), "cluster") : [count(cluster.nodes.length), " ", muted("(state unknown)")],
-        Topics: link(count(topics.length), "topics"),
-        Partitions: count(topics.flatMap(({ partitions }) => [...partitions]).length),
+        [isPartial ? "Your topics" : "Topics"]: link(count(topics.length), "topics"),
+        [isPartial ? "Their partitions" : "Partitions"]: count(topics.flatMap(({ partitions }) => [...partitions]).length),
         "Stored here": bytes(now?.duramen_log_size_bytes),
         "Last backup": lastBackup(status),
         "Crashes here": now ? link(count(now[EXITS] ?? 0), "crashes") : "–",
