@@ -99,7 +99,8 @@ test("paging alerts come first, and nodes have names", async ({ page, nodes }) =
   const { follow, sees } = user(page);
   await nodes.start();
   await nodes.start();
-  const alert = { sentence: "it is so", advice: "", reaction: "", runbook: "", since_ms: Date.UTC(2025, 0) };
+  const texts = { sentence: "it is so", advice: "", reaction: "", runbook: "", partition: "" };
+  const alert = { ...texts, since_ms: Date.UTC(2025, 0) };
   const alerts = [
     { ...alert, kind: "lagging_follower", severity: "warning", subject: "node 2" },
     { ...alert, kind: "disk_full", severity: "page", subject: "disk", runbook: "docs/runbooks.md#a-disk-is-full" },
@@ -112,7 +113,7 @@ test("paging alerts come first, and nodes have names", async ({ page, nodes }) =
     { ...held, partition: "a/0", sentence: "a/0: for 61 s" },
     { ...held, partition: "a/0", sentence: "a/0: for 62 s" },
     { ...held, partition: "b/0", sentence: "b/0: for 70 s" },
-    { ...held, partition: "", sentence: "a/0: for 1 s; 2 partitions are affected" },
+    { ...held, sentence: "a/0: for 1 s; 2 partitions are affected" },
   );
   await expect(page.locator(".finding", { hasText: "open transaction" })).toHaveText([/a\/0/, /b\/0/, /2 partitions/]);
   await follow("a-disk-is-full");

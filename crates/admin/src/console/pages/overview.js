@@ -132,7 +132,9 @@ async function load(nodeMetrics) {
       facts({
         Nodes: status ? link(nodesUp(status), "cluster") : [count(cluster.nodes.length), " ", muted("(state unknown)")],
         [isPartial ? "Your topics" : "Topics"]: link(count(topics.length), "topics"),
-        [isPartial ? "Their partitions" : "Partitions"]: count(topics.flatMap(({ partitions }) => [...partitions]).length),
+        [isPartial ? "Their partitions" : "Partitions"]: count(
+          topics.flatMap(({ partitions }) => [...partitions]).length,
+        ),
         "Stored here": bytes(now?.duramen_log_size_bytes),
         "Last backup": lastBackup(status),
         "Crashes here": now ? link(count(now[EXITS] ?? 0), "crashes") : "–",
