@@ -111,7 +111,8 @@ async function load(nodeMetrics) {
   const hasFindings = findings().length > 0;
   const me = status?.nodes.find(({ id }) => id === status.node);
   const listed = status ?? (await optional(call("Admin/ListTopics")));
-  const topics = listed?.topics.filter((topic) => !isInternal(topic) && !isHidden(topic.name)) ?? cluster.topics;
+  const internal = new Set(listed?.topics.filter(isInternal).map(({ id }) => id));
+  const topics = cluster.topics.filter(({ id }) => !internal.has(id));
   const isPartial = lacks("describe") || listed?.topics.some(({ name }) => isHidden(name));
   const drawCharts = local && charts(local.charts, appendedInCluster(usage.responses));
   // A node that is down reports neither alerts nor usage. Show only one notice for it.
@@ -132,9 +133,7 @@ async function load(nodeMetrics) {
       facts({
         Nodes: status ? link(nodesUp(status), "cluster") : [count(cluster.nodes.length), " ", muted("(state unknown)")],
         [isPartial ? "Your topics" : "Topics"]: link(count(topics.length), "topics"),
-        [isPartial ? "Their partitions" : "Partitions"]: count(
-          topics.flatMap(({ partitions }) => [...partitions]).length,
-        ),
+        [isPartial ? "Their partitions" : "Partitions"]: count(topics.flatMap(({ partitions }) => partitions).length),
         "Stored here": bytes(now?.duramen_log_size_bytes),
         "Last backup": lastBackup(status),
         "Crashes here": now ? link(count(now[EXITS] ?? 0), "crashes") : "–",
