@@ -10,10 +10,10 @@ use std::io::{Read, Write};
 use std::net::{TcpStream, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-/// How long a data directory must stay unchanged until the work that follows a start counts as done.
-const QUIET: Duration = Duration::from_secs(4);
+/// The files that a node writes on timers, whatever clients do. Each is first written as `NAME.tmp`.
+const PERIODIC_FILES: [&str; 3] = ["checkpoint", "producers", "checks"];
 
 /// A node with TLS, access control, a gossip key and known ports.
 struct Guarded {
@@ -108,11 +108,10 @@ fn listing(directory: &Path) -> BTreeMap<PathBuf, u64> {
     while let Some(directory) = left.pop() {
         for entry in fs::read_dir(directory).unwrap() {
             let entry = entry.unwrap();
-            let about = entry.metadata().unwrap();
-            // The node writes these now and then, whatever clients do.
-            if ["checkpoint", "producers"].iter().any(|name| entry.file_name() == *name) {
+            if PERIODIC_FILES.iter().any(|name| entry.path().file_stem().unwrap() == *name) {
                 continue;
             }
+            let about = entry.metadata().unwrap();
             if about.is_dir() {
                 left.push(entry.path());
             }
@@ -178,13 +177,9 @@ fn unauthenticated_clients_change_nothing_on_any_port() {
     until("all ports are open", || listening(node.pid()).len() >= 5);
     until("the node is healthy", || guarded.run(&node.rpc, &["cluster", "health"]).0);
     let data_dir = guarded.data_dir();
-    let mut last = (listing(&data_dir), Instant::now());
-    until("the directory no longer changes", || {
-        let now = listing(&data_dir);
-        if now != last.0 {
-            last = (now, Instant::now());
-        }
-        last.1.elapsed() > QUIET
+    until("the node has written all files of its start", || {
+        let files = ["BALLAST", "ACCESS", "members.json", "ports.json", "controller/checkpoint"];
+        files.iter().all(|file| data_dir.join(file).exists())
     });
     let before = (listing(&data_dir), state());
     let gossip = format!("127.0.0.1:{}", guarded.gossip);
