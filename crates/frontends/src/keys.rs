@@ -17,7 +17,7 @@ use duramen_client::KEYS_MAX;
 use duramen_client::wire::convert::{record_from_duramen, record_to_duramen};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_cluster::peers::connection_pool::{PeerCallError, PeerConnectionPool, with_topic_id};
-use duramen_cluster::peers::router::ITEMS_AT_ONCE;
+use duramen_cluster::peers::router::{ITEMS_AT_ONCE, as_leaders_respond};
 use duramen_cluster::refusal::Refusal;
 use duramen_cluster::route::PartitionRouter;
 use duramen_metadata::access::Action;
@@ -135,7 +135,8 @@ impl KeyValueRequestHandler {
             }),
             None => places.extend((0..topic.partitions).map(|partition| (partition, all()))),
         }
-        let mut found = vec![pb::KeyState::default(); request.keys.len()];
+        let states = vec![pb::KeyState::default(); request.keys.len()];
+        let mut found = MergedStates { states, encoded_bytes: 0 };
         if topic.is_table && places.len() > 1 && !by.is_forwarded {
             self.find_at_leaders(by, request, topic.id, &mut places, &mut found).await?;
         }
@@ -148,18 +149,18 @@ impl KeyValueRequestHandler {
         // Results that waited for earlier ones would hold memory beyond the limit.
         let mut reads = reads.buffer_unordered(at_once);
         while let Some((states, places)) = reads.next().await {
-            add_states(&mut found, places, states?)?;
+            found.add(places, states?)?;
         }
         // Do not report a key as missing from a stale read while this node is catching up. Its replicas may hold the
         // record without knowing yet that it is committed.
         if request.stale
             && !self.route.topics.is_current()
-            && found.iter().any(|state| state.record.is_none())
+            && found.states.iter().any(|state| state.record.is_none())
         {
             return Err(ResolveTopicError::NotCaughtUp { topic: request.topic.clone() }.into());
         }
-        let memory = self.response_memory.charge(found.iter().map(Message::encoded_len).sum());
-        Ok(FoundKeys { states: found, memory })
+        let memory = self.response_memory.charge(found.encoded_bytes);
+        Ok(FoundKeys { states: found.states, memory })
     }
 
     /// Reads a table's partitions that have no replica here, with one call to each of their leaders. Removes the
@@ -170,35 +171,36 @@ impl KeyValueRequestHandler {
         args: &pb::GetKeysRequest,
         topic_id: u32,
         places: &mut BTreeMap<u32, Vec<usize>>,
-        found: &mut [pb::KeyState],
+        found: &mut MergedStates,
     ) -> Result<(), Refusal> {
-        let mut by_leader = BTreeMap::<String, (Vec<u32>, Vec<usize>)>::new();
+        let mut elsewhere = Vec::new();
         for (partition, own) in &*places {
             let located = partition_by_id(&self.route.topics, &args.topic, topic_id, *partition)?;
             if let LocalOrRemotePartition::Elsewhere(there) = located
                 && let Some(leader) = there.leader
             {
-                let (partitions, all) = by_leader.entry(leader.rpc_addr).or_default();
-                partitions.push(*partition);
-                all.extend(own);
+                elsewhere.extend(
+                    own.iter().map(|place| (leader.rpc_addr.clone(), (*partition, *place))),
+                );
             }
         }
-        let calls = stream::iter(by_leader).map(|(address, (partitions, all))| async move {
-            let keys = all.iter().map(|place| args.keys[*place].clone()).collect();
-            let request = pb::GetKeysRequest {
-                topic: args.topic.clone(),
-                keys,
-                partition: None,
-                stale: args.stale,
-            };
-            (self.call_node(by, &address, topic_id, request).await, partitions, all)
-        });
-        let mut calls = calls.buffer_unordered(PARTITIONS_AT_ONCE);
+        let mut calls =
+            as_leaders_respond(elsewhere, PARTITIONS_AT_ONCE, |address, led| async move {
+                let (partitions, all): (Vec<u32>, Vec<usize>) = led.into_iter().unzip();
+                let keys = all.iter().map(|place| args.keys[*place].clone()).collect();
+                let request = pb::GetKeysRequest {
+                    topic: args.topic.clone(),
+                    keys,
+                    partition: None,
+                    stale: args.stale,
+                };
+                (self.call_node(by, &address, topic_id, request).await, partitions, all)
+            });
         while let Some((states, partitions, all)) = calls.next().await {
             let Some(states) = states.ok().filter(|states| states.len() == all.len()) else {
                 continue;
             };
-            add_states(found, all, states)?;
+            found.add(all, states)?;
             for partition in partitions {
                 places.remove(&partition);
             }
@@ -431,17 +433,26 @@ fn state(
     }
 }
 
-/// Adds the states of the keys at `places` to those that were found before.
-fn add_states(
-    found: &mut [pb::KeyState],
-    places: Vec<usize>,
+/// The states of a request's keys, from the partitions that were read so far.
+struct MergedStates {
     states: Vec<pb::KeyState>,
-) -> Result<(), Refusal> {
-    places.into_iter().zip(states).for_each(|(place, state)| merge(&mut found[place], state));
-    if found.len() > 1 && found.iter().map(Message::encoded_len).sum::<usize>() > ANSWER_BYTES_MAX {
-        return Err(KeyValueRequestError::TooLarge.into());
+    encoded_bytes: usize,
+}
+
+impl MergedStates {
+    /// Adds the states of the keys at `places`. Fails if the response has become too large.
+    fn add(&mut self, places: Vec<usize>, states: Vec<pb::KeyState>) -> Result<(), Refusal> {
+        for (place, state) in places.into_iter().zip(states) {
+            let known = &mut self.states[place];
+            self.encoded_bytes -= known.encoded_len();
+            merge(known, state);
+            self.encoded_bytes += known.encoded_len();
+        }
+        if self.states.len() > 1 && self.encoded_bytes > ANSWER_BYTES_MAX {
+            return Err(KeyValueRequestError::TooLarge.into());
+        }
+        Ok(())
     }
-    Ok(())
 }
 
 /// Merges the states that two partitions hold for the same key into `known`. The record with the newer timestamp wins,

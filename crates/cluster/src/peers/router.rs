@@ -6,10 +6,11 @@ use crate::view::ClusterView;
 use duramen_api::live::Leader;
 use duramen_api::partition::LeaderHint;
 use duramen_model::GroupId;
-use futures_util::future::join_all;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::stream::{BufferUnordered, Iter};
+use futures_util::{FutureExt, Stream, StreamExt, stream};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use std::vec::IntoIter;
 use tokio::time::Instant;
 
 /// The maximum number of a request's items that are in progress at once. It is below the number of reads that may wait
@@ -101,20 +102,32 @@ pub async fn at_leaders<L: Ord, I, R, F: Future<Output = Vec<R>>>(
     serve: impl Fn(L, Vec<I>) -> F,
 ) -> Vec<Option<R>> {
     let mut results: Vec<_> = items.iter().map(|_| None).collect();
-    let mut by_leader: BTreeMap<L, (Vec<usize>, Vec<I>)> = BTreeMap::new();
-    for (place, (leader, item)) in items.into_iter().enumerate() {
-        let (places, led) = by_leader.entry(leader).or_default();
-        places.push(place);
-        led.push(item);
-    }
-    let (places, calls): (Vec<_>, Vec<_>) =
-        by_leader.into_iter().map(|(leader, (places, led))| (places, serve(leader, led))).unzip();
-    for (places, served) in places.into_iter().zip(join_all(calls).await) {
+    let items =
+        items.into_iter().enumerate().map(|(place, (leader, item))| (leader, (place, item)));
+    let mut responses = as_leaders_respond(items, ITEMS_AT_ONCE, |leader, led| {
+        let (places, led): (Vec<usize>, Vec<I>) = led.into_iter().unzip();
+        serve(leader, led).map(|served| (places, served))
+    });
+    while let Some((places, served)) = responses.next().await {
         for (place, result) in places.into_iter().zip(served) {
             results[place] = Some(result);
         }
     }
     results
+}
+
+/// Groups items by their leader, serves up to `at_once` groups together, and yields each group's result as it ends.
+pub fn as_leaders_respond<L: Ord, I, F: Future>(
+    items: impl IntoIterator<Item = (L, I)>,
+    at_once: usize,
+    serve: impl Fn(L, Vec<I>) -> F,
+) -> BufferUnordered<Iter<IntoIter<F>>> {
+    let mut by_leader: BTreeMap<L, Vec<I>> = BTreeMap::new();
+    for (leader, item) in items {
+        by_leader.entry(leader).or_default().push(item);
+    }
+    let calls: Vec<F> = by_leader.into_iter().map(|(leader, led)| serve(leader, led)).collect();
+    stream::iter(calls).buffer_unordered(at_once)
 }
 
 #[cfg(test)]
