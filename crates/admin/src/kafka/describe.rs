@@ -252,36 +252,37 @@ pub async fn list_config_resources(
     response
 }
 
-/// Keeps the concurrent changes of one request apart.
-struct NamedResources<'r> {
-    counts: BTreeMap<(i8, &'r str), usize>,
-    /// All nodes share one throttle, so their changes keep the request's order.
-    node_turn: Mutex<()>,
+/// The change that a request asks for in one resource.
+struct ResourceChange<'r> {
+    kind: i8,
+    name: &'r str,
+    /// `None` if an operation is unknown, or has no value.
+    edits: Option<Vec<(&'r str, ConfigEdit<'r>)>>,
 }
 
-impl<'r> NamedResources<'r> {
-    fn of(resources: impl Iterator<Item = (i8, &'r str)>) -> Self {
-        let mut counts = BTreeMap::new();
-        resources.for_each(|resource| *counts.entry(resource).or_default() += 1);
-        Self { counts, node_turn: Mutex::new(()) }
-    }
-
-    /// Runs the change of a resource. Like Kafka, rejects a resource that the request names twice.
-    async fn change(
-        &self,
-        kind: i8,
-        name: &'r str,
-        change: impl Future<Output = Result<(), KafkaError>>,
-    ) -> Result<(), KafkaError> {
-        if self.counts.get(&(kind, name)) > Some(&1) {
-            return Err((
-                Code::InvalidRequest,
-                "the request names the resource more than once".into(),
-            ));
+/// Runs the changes of one request concurrently, and returns their outcomes in order. Like Kafka, rejects a resource that
+/// the request names twice.
+async fn alter_all(
+    session: &KafkaSession,
+    changes: Vec<ResourceChange<'_>>,
+    is_whole: bool,
+    is_trial: bool,
+) -> Vec<Result<(), KafkaError>> {
+    let mut counts = BTreeMap::<_, usize>::new();
+    changes.iter().for_each(|it| *counts.entry((it.kind, it.name)).or_default() += 1);
+    let counts = &counts;
+    // All nodes share one throttle, so their changes keep the request's order.
+    let node_turn = &Mutex::new(());
+    let changes = changes.iter().map(|ResourceChange { kind, name, edits }| async move {
+        let invalid = |reason: &str| Err((Code::InvalidRequest, reason.into()));
+        let Some(edits) = edits else { return invalid("an operation is unknown, or has no value") };
+        if counts.get(&(*kind, *name)) > Some(&1) {
+            return invalid("the request names the resource more than once");
         }
-        let _turn = if kind == NODE { Some(self.node_turn.lock().await) } else { None };
-        change.await
-    }
+        let _turn = if *kind == NODE { Some(node_turn.lock().await) } else { None };
+        alter(session, *kind, name, edits, is_whole, is_trial).await
+    });
+    change_concurrently(changes.collect()).await
 }
 
 /// Serves `IncrementalAlterConfigs`, which changes only the settings that the request names.
@@ -289,14 +290,7 @@ pub async fn incremental_alter_configs(
     session: &mut KafkaSession,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    let session = &*session;
-    let named = NamedResources::of(
-        request.resources.iter().map(|it| (it.resource_type, &*it.resource_name)),
-    );
-    let named = &named;
-    let changes = request.resources.iter().map(|resource| async move {
-        let kind = resource.resource_type;
-        let name = &resource.resource_name;
+    let changes = request.resources.iter().map(|resource| {
         let edits = resource.configs.iter().map(|config| {
             let edit = match (config.config_operation, config.value.as_deref()) {
                 (SET, value @ Some(_)) => ConfigEdit::Set(value),
@@ -307,23 +301,19 @@ pub async fn incremental_alter_configs(
             };
             Some((&*config.name, edit))
         });
-        let edits: Option<Vec<_>> = edits.collect();
-        let altered = match edits {
-            Some(edits) => {
-                let change = alter(session, kind, name, &edits, false, request.validate_only);
-                named.change(kind, name, change).await
-            }
-            None => Err((Code::InvalidRequest, "an operation is unknown, or has no value".into())),
-        };
+        let (kind, name) = (resource.resource_type, &*resource.resource_name);
+        ResourceChange { kind, name, edits: edits.collect() }
+    });
+    let outcomes = alter_all(session, changes.collect(), false, request.validate_only).await;
+    let responses = request.resources.iter().zip(outcomes).map(|(resource, altered)| {
         let (code, message) = code_and_text(&altered);
         incremental_alter_configs_response::AlterConfigsResourceResponse::default()
             .with_error_code(code)
             .with_error_message(message)
-            .with_resource_type(kind)
-            .with_resource_name(name.clone())
+            .with_resource_type(resource.resource_type)
+            .with_resource_name(resource.resource_name.clone())
     });
-    let responses = change_concurrently(changes.collect()).await;
-    IncrementalAlterConfigsResponse::default().with_responses(responses)
+    IncrementalAlterConfigsResponse::default().with_responses(responses.collect())
 }
 
 /// Replaces all settings of a topic.
@@ -331,28 +321,22 @@ pub async fn alter_configs(
     session: &mut KafkaSession,
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
-    let session = &*session;
-    let named = NamedResources::of(
-        request.resources.iter().map(|it| (it.resource_type, &*it.resource_name)),
-    );
-    let named = &named;
-    let changes = request.resources.iter().map(|resource| async move {
-        let kind = resource.resource_type;
-        let name = &resource.resource_name;
+    let changes = request.resources.iter().map(|resource| {
         let edits =
             resource.configs.iter().map(|c| (&*c.name, ConfigEdit::Set(c.value.as_deref())));
-        let edits: Vec<_> = edits.collect();
-        let change = alter(session, kind, name, &edits, true, request.validate_only);
-        let altered = named.change(kind, name, change).await;
+        let (kind, name) = (resource.resource_type, &*resource.resource_name);
+        ResourceChange { kind, name, edits: Some(edits.collect()) }
+    });
+    let outcomes = alter_all(session, changes.collect(), true, request.validate_only).await;
+    let responses = request.resources.iter().zip(outcomes).map(|(resource, altered)| {
         let (code, message) = code_and_text(&altered);
         alter_configs_response::AlterConfigsResourceResponse::default()
             .with_error_code(code)
             .with_error_message(message)
-            .with_resource_type(kind)
-            .with_resource_name(name.clone())
+            .with_resource_type(resource.resource_type)
+            .with_resource_name(resource.resource_name.clone())
     });
-    let responses = change_concurrently(changes.collect()).await;
-    AlterConfigsResponse::default().with_responses(responses)
+    AlterConfigsResponse::default().with_responses(responses.collect())
 }
 
 /// Describes the cluster's nodes.

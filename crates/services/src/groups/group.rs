@@ -335,7 +335,7 @@ impl ConsumerGroupWithOffsets {
     /// Describes the group as of `now` (monotonic).
     pub fn to_description(&self, now: Duration) -> DescribedGroup {
         if let Some(consumers) = &self.consumers {
-            return DescribedGroup { resets: self.resets, ..consumers.to_description(now) };
+            return consumers.to_description(now, self.resets);
         }
         let members = self.members.iter().map(|(id, member)| DescribedMember {
             member: id.clone(),

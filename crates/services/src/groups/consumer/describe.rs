@@ -35,7 +35,7 @@ impl ConsumerGroupState {
 
     /// Describes the group at `now` (monotonic) in the form of a classic group, so that lag and diagnoses are computed
     /// the same way for both.
-    pub fn to_description(&self, now: Duration) -> DescribedGroup {
+    pub fn to_description(&self, now: Duration, resets: u32) -> DescribedGroup {
         let list = &*self.topic_list;
         let members = self.members.iter().map(|(id, member)| {
             // Show an unowned partition under the member that will receive it with its next heartbeat.
@@ -66,7 +66,7 @@ impl ConsumerGroupState {
             rebalanced_because: self.cause.0.clone(),
             rebalances_for: is_moving.then(|| now.saturating_sub(self.cause.1)),
             last_exit: self.last_exit,
-            resets: 0,
+            resets,
             members: members.collect(),
         }
     }
