@@ -79,8 +79,6 @@ pub mod status {
     pub const NOT_THERE: &str = " is not there: ";
     /// The prefix of a problem that a node reports about itself.
     pub const THIS_NODE: &str = "this node ";
-    /// A node's description of its access control while that is off.
-    pub const OPEN_TO_ALL: &str = "everybody may do everything";
     /// The prefix of the queue's HTTP error for a namespace whose name a topic already has.
     pub const NAME_TAKEN: &str = "there is a topic of this name";
 }
@@ -128,7 +126,6 @@ mod tests {
     fn the_texts_without_a_code_are_unchanged() {
         assert_eq!(status::NOT_THERE, " is not there: ");
         assert_eq!(status::THIS_NODE, "this node ");
-        assert_eq!(status::OPEN_TO_ALL, "everybody may do everything");
         assert_eq!(status::NAME_TAKEN, "there is a topic of this name");
     }
 }

@@ -8,7 +8,6 @@ use super::policy::{ANYONE, Effect, SUBJECT_BYTES_MAX, TOPIC_BYTES_MAX, is_subje
 use super::released::ReleasedRules;
 use arc_swap::{ArcSwap, Guard};
 use duramen_model::released_texts::NOT_PERMITTED;
-use duramen_model::released_texts::status::OPEN_TO_ALL;
 use duramen_model::{AUDIT_TOPIC, Caller, Clock, DetailedReason};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -414,7 +413,7 @@ impl Gate {
         let state = self.effective_state();
         let policies = &state.policies;
         if state.is_open {
-            return OPEN_TO_ALL.into();
+            return "everybody may do everything".into();
         }
         let decides = match (state.unknown(), state.broken()) {
             (Some(reason), _) => format!("everything is denied: {reason}"),
