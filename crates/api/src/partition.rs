@@ -10,7 +10,7 @@ pub use super::partition_errors::{ProduceError, ReadError, SequenceFault};
 pub use super::partition_object::Partition;
 use super::producers::{Marker, OpenTransaction, ProducerState, unsupported};
 use super::readers::Reader;
-pub use super::reads::{Isolation, Page, until_stable};
+pub use super::reads::{Isolation, Page, ReadableEnds, until_stable};
 pub use super::reads::{WIDE_GAP_OFFSETS, gap_start};
 pub use super::record_faults::{FaultKind, RECORD_FAULTS_MAX, RecordFault};
 use super::tiering::TieringStatus;
@@ -173,7 +173,13 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     /// `read_committed` readers stop here. The stable offset is published before the high watermark, so
     /// [`PartitionApi::watch`] also signals its changes.
     fn stable_offset(&self) -> Offset {
-        self.high_watermark()
+        self.ends().stable
+    }
+
+    /// Returns the high watermark together with the stable offset that belongs to it.
+    fn ends(&self) -> ReadableEnds {
+        let high_watermark = self.high_watermark();
+        ReadableEnds { high_watermark, stable: high_watermark }
     }
 
     /// Returns the offset after the newest record written on this replica. Records between the high watermark and this

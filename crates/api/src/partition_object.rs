@@ -5,7 +5,7 @@ use super::current_topic::{FreshOrStaleTopicMetadata, FreshlyResolvedTopic};
 use super::keys::{KeyValueRequestError, KeyWriteOutcome, KeyWriteRequest};
 use super::partition::{
     Chunk, Isolation, Page, PartitionApi, PartitionStatus, PendingAck, ProduceError, ReadError,
-    RecordFault,
+    ReadableEnds, RecordFault,
 };
 use super::producers::{Marker, OpenTransaction, ProducerState};
 use super::readers::Reader;
@@ -122,6 +122,7 @@ forward_methods! {
         fn disk_start(&self) -> Option<Offset>;
         fn high_watermark(&self) -> Offset;
         fn stable_offset(&self) -> Offset;
+        fn ends(&self) -> ReadableEnds;
         fn written_end(&self) -> Offset;
         fn watch(&self) -> watch::Receiver<Offset>;
         fn describe(&self) -> PartitionStatus;

@@ -21,6 +21,14 @@ pub enum Isolation {
     Everything,
 }
 
+/// The offsets at which a partition's readers stop, at one moment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ReadableEnds {
+    pub high_watermark: Offset,
+    /// The stable offset. It is below the high watermark only while a transaction is open.
+    pub stable: Offset,
+}
+
 /// Decoded, committed records.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Page {

@@ -33,7 +33,7 @@ use duramen_api::current_topic::{FreshOrStaleTopicMetadata, FreshlyResolvedTopic
 use duramen_api::keys::{KeyValueRequestError, KeyWriteOutcome, KeyWriteRequest};
 use duramen_api::partition::{
     AckSender, Chunk, Isolation, Page, PartitionApi, PartitionState, PartitionStatus, PendingAck,
-    ProduceError, ReadError, RecordFault,
+    ProduceError, ReadError, ReadableEnds, RecordFault,
 };
 use duramen_api::producers::{Marker, OpenTransaction, ProducerState};
 use duramen_api::readers::Reader;
@@ -478,10 +478,15 @@ impl PartitionApi for PartitionHandle {
     }
 
     fn stable_offset(&self) -> Offset {
+        self.ends().stable
+    }
+
+    fn ends(&self) -> ReadableEnds {
         let published = &self.inner.published;
         let bounds = published.settled();
         // A client may have deleted the first records of an open transaction.
-        bounds.stable.max(published.deleted_before().min(bounds.high_watermark))
+        let stable = bounds.stable.max(published.deleted_before().min(bounds.high_watermark));
+        ReadableEnds { high_watermark: bounds.high_watermark, stable }
     }
 
     async fn read_batches(&self, from: Offset, max_bytes: usize) -> Result<Chunk, ReadError> {

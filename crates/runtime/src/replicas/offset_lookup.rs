@@ -9,7 +9,7 @@ use duramen_api::end_offsets::{
     TIMES_MAX,
 };
 use duramen_api::groups::TopicPartition;
-use duramen_api::partition::{Partition, PartitionApi};
+use duramen_api::partition::{Partition, PartitionApi, ReadableEnds};
 use duramen_api::topics::{LocalOrRemotePartition, Topics};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::ENDS_MAX;
@@ -60,10 +60,7 @@ impl PartitionOffsetLookup {
     fn extent_here(&self, at: &TopicPartition) -> Option<PartitionOffsetBounds> {
         let replica = self.replica(at)?;
         replica.readable().ok()?;
-        // Read the high watermark before the stable offset, so that an append in between is not mistaken for an open
-        // transaction.
-        let high_watermark = replica.high_watermark();
-        let end = replica.stable_offset();
+        let ReadableEnds { high_watermark, stable: end } = replica.ends();
         let failing = replica.tiering().filter(|status| status.state.is_trouble());
         Some(PartitionOffsetBounds {
             start: replica.known_start().ok(),

@@ -10,7 +10,7 @@ use crate::kafka::leader::{NO_EPOCH, check_leads, confirmed_end};
 use crate::kafka::redirect::LeaderRedirects;
 use crate::kafka::session::KafkaSession;
 use duramen_api::changes::ChangeSet;
-use duramen_api::partition::{Isolation, Partition, PartitionApi, ReadError};
+use duramen_api::partition::{Isolation, Partition, PartitionApi, ReadError, ReadableEnds};
 use duramen_api::producers::Marker;
 use duramen_api::readers::{Gone, ReaderWait};
 use duramen_metadata::access::Action;
@@ -257,10 +257,7 @@ async fn read_batches(
     let mut last_bytes = 0;
     found.has_more = false;
     loop {
-        // Read the stable offset before the high watermark, so that the reported stable offset never exceeds the high
-        // watermark.
-        let stable = replica.stable_offset();
-        let written = replica.high_watermark();
+        let ReadableEnds { high_watermark: written, stable } = replica.ends();
         let start = replica.start_offset().0 as i64;
         *ends = FetchPartitionOffsets {
             high_watermark: written.0 as i64,
