@@ -135,7 +135,13 @@ impl NodeHealthTable {
     }
 
     fn signal_learner_change(&self, earlier: &NodeStatusReport, status: &NodeStatusReport) {
-        if earlier.caught_up_learners().ne(status.caught_up_learners()) {
+        let has_other_learners = |group| {
+            let [before, now] = [earlier, status].map(|report| {
+                report.replicas.get(&group).map_or(&[][..], |replica| &replica.caught_up_learners)
+            });
+            before != now
+        };
+        if status.replicas_changed_since(earlier).any(has_other_learners) {
             self.learner_changes.send_replace(());
         }
     }

@@ -33,6 +33,9 @@ pub struct Leadership {
     /// The latest term in which each Raft group is known to have had a leader. Code that needs both locks must lock
     /// `known` first.
     led_terms: Mutex<BTreeMap<GroupId, Term>>,
+    /// The order in which this node has gained the leaderships that it holds. Code that needs both locks must lock
+    /// `known` first.
+    gained: Mutex<GainedLeaderships>,
     clock: Arc<dyn Clock>,
     /// A counter that increases whenever the table of known leaders changes, in order to wake subscribers.
     changes: watch::Sender<u64>,
@@ -43,6 +46,33 @@ pub struct Leadership {
     /// Whether a leader has found since the last check that its entries do not reach the other nodes.
     has_undelivered_entries: AtomicBool,
 }
+
+/// A node's current leaderships, numbered in the order in which it gained them.
+#[derive(Debug, Default)]
+struct GainedLeaderships {
+    next_number: u64,
+    groups: BTreeMap<u64, GroupId>,
+    numbers: BTreeMap<GroupId, u64>,
+}
+
+impl GainedLeaderships {
+    fn add(&mut self, group: GroupId) {
+        self.remove(group);
+        self.groups.insert(self.next_number, group);
+        self.numbers.insert(group, self.next_number);
+        self.next_number += 1;
+    }
+
+    fn remove(&mut self, group: GroupId) {
+        if let Some(number) = self.numbers.remove(&group) {
+            self.groups.remove(&number);
+        }
+    }
+}
+
+/// How far a caller of [`Leadership::gained_since`] has read. The default has read nothing.
+#[derive(Debug, Default)]
+pub struct LeadershipCursor(u64);
 
 /// A permit to stand for election, which is released when dropped.
 #[derive(Debug)]
@@ -80,6 +110,7 @@ impl Leadership {
             elections: Mutex::default(),
             unsaved_members: Mutex::default(),
             led_terms: Mutex::default(),
+            gained: Mutex::default(),
             clock,
             changes: watch::channel(0).0,
             election_permits_in_use: Arc::default(),
@@ -198,6 +229,14 @@ impl Leadership {
             } else {
                 self.unsaved_members.lock().remove(&group);
             }
+            let is_unchanged = |old: &KnownLeader| {
+                old.led_here.is_some() && (old.term, old.leader) == (new.term, new.leader)
+            };
+            if new.led_here.is_none() {
+                self.gained.lock().remove(group);
+            } else if !known.get(&group).is_some_and(is_unchanged) {
+                self.gained.lock().add(group);
+            }
             known.insert(group, new);
             drop(known);
             self.changes.send_modify(|count| *count += 1);
@@ -223,6 +262,7 @@ impl Leadership {
         };
         entry.leader = None;
         entry.led_here = None;
+        self.gained.lock().remove(group);
         self.set_has_leader(group, false);
         drop(known);
         self.changes.send_modify(|count| *count += 1);
@@ -244,6 +284,7 @@ impl Leadership {
     /// Discards the leadership state of a Raft group that no longer exists.
     pub fn forget(&self, group: GroupId) {
         self.lock_leaders().remove(&group);
+        self.gained.lock().remove(group);
         self.led_terms.lock().remove(&group);
         self.unsaved_members.lock().remove(&group);
         self.elections.lock().remove(&group);
@@ -266,6 +307,18 @@ impl Leadership {
         let known = self.lock_leaders();
         let here = known.iter().filter(|(_, known)| known.led_here.is_some());
         here.map(|(group, known)| (*group, known.clone())).collect()
+    }
+
+    /// Returns the leaderships that this node has gained since `cursor` and still holds, and advances the cursor.
+    pub fn gained_since(&self, cursor: &mut LeadershipCursor) -> Vec<(GroupId, Term, ReplicaId)> {
+        let known = self.lock_leaders();
+        let gained = self.gained.lock();
+        let groups = gained.groups.range(std::mem::replace(&mut cursor.0, gained.next_number)..);
+        let leaderships = groups.filter_map(|(_, group)| {
+            let known = known.get(group)?;
+            Some((*group, known.term, known.leader?))
+        });
+        leaderships.collect()
     }
 
     /// Records that the membership which the local leader published last would now survive a crash.
@@ -293,6 +346,27 @@ impl Leadership {
 mod tests {
     use super::*;
     use duramen_model::{ManualClock, NodeId};
+
+    #[test]
+    fn a_cursor_sees_each_gained_leadership_once_and_none_that_has_ended() {
+        let table = Leadership::default();
+        let (log, controller, me) = (GroupId::LOG, GroupId::CONTROLLER, ReplicaId::FIRST);
+        let cursor = &mut LeadershipCursor::default();
+        table.leads_here(log, Term(1), me, Arc::default());
+        assert_eq!(table.gained_since(cursor), [(log, Term(1), me)]);
+        let members = Membership { voters: [me].into(), ..Membership::default() };
+        table.leads_here(log, Term(1), me, Arc::new(members));
+        table.leads_here(controller, Term(1), me, Arc::default());
+        table.learn(controller, Term(2), Some(ReplicaId::new(NodeId(2), 1)));
+        assert_eq!(table.gained_since(cursor), []);
+        table.leads_here(log, Term(2), me, Arc::default());
+        assert_eq!(table.gained_since(cursor), [(log, Term(2), me)]);
+        assert_eq!(table.gained_since(&mut LeadershipCursor::default()), [(log, Term(2), me)]);
+        table.leads_no_more(log, me);
+        assert_eq!(table.gained_since(&mut LeadershipCursor::default()), []);
+        table.leads_here(log, Term(2), me, Arc::default());
+        assert_eq!(table.gained_since(cursor), [(log, Term(2), me)]);
+    }
 
     #[test]
     fn so_many_stand_for_election_at_a_time_and_the_controller_always_may() {

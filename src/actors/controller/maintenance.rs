@@ -547,7 +547,7 @@ mod tests {
         {
             let replica =
                 ReplicaStatus { bytes: Some(bytes), caught_up_learners, ..Default::default() };
-            let replicas = Arc::new(BTreeMap::from([(GroupId::LOG, replica)]));
+            let replicas = [(GroupId::LOG, replica)].into_iter().collect();
             let status = NodeStatusReport { replicas, ..Default::default() };
             let changed = next_change(&control);
             reports.set_own_status(&status);

@@ -177,6 +177,7 @@ impl OpenLogWithJobState {
         }
         let appended = appended?;
         self.plan.metrics.appended_bytes.add(appended.bytes);
+        self.plan.io_pool.appended_bytes.add(appended.bytes);
         Ok(Some(appended))
     }
 

@@ -15,6 +15,7 @@ use super::scheduler::{
 use super::timers::{self, SharedLogTimer, TimerRecipient};
 use duramen_guards::OpenFiles;
 use duramen_log::journal::Journal;
+use duramen_observe::metrics::Counter;
 use parking_lot::{Mutex, MutexGuard};
 use std::fmt;
 use std::io;
@@ -32,6 +33,8 @@ pub struct IoPool {
     background_queue: Mutex<BackgroundQueue>,
     pub(super) timers: Arc<SharedLogTimer>,
     pub(super) rounds: JournalGroupCommitter,
+    /// The bytes that all logs have appended.
+    pub appended_bytes: Counter,
 }
 
 /// A unit of blocking disk work that a thread of the pool executes.
@@ -119,6 +122,7 @@ impl IoPool {
             background_queue,
             timers,
             rounds: JournalGroupCommitter::new(journal, bypass_bytes),
+            appended_bytes: Counter::default(),
         }
     }
 

@@ -80,7 +80,6 @@ mod tests {
     use duramen_metadata::cluster::view::{NodeStatusReport, ReplicaStatus};
     use duramen_model::{GroupId, ReplicaId, Term};
     use std::num::NonZeroU64;
-    use std::sync::Arc;
 
     const RECEIVER: NodeId = NodeId(2);
     const OTHER_LEADER: NodeId = NodeId(3);
@@ -90,7 +89,7 @@ mod tests {
         let live = LiveCluster::default();
         live.leaders.learn(GroupId::LOG, Term(1), Some(ReplicaId::new(OTHER_LEADER, 1)));
         for (node, replica) in [(RECEIVER, of_receiver), (OTHER_LEADER, of_leader)] {
-            let replicas = Arc::new([(GroupId::LOG, replica)].into());
+            let replicas = [(GroupId::LOG, replica)].into_iter().collect();
             live.conditions.learn_status(node, NodeStatusReport { replicas, ..Default::default() });
         }
         live.copies.limiter().set_rate(NonZeroU64::new(1000));

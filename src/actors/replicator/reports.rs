@@ -2,18 +2,19 @@
 //! everything, and later frames have only what has changed.
 
 use duramen_api::conditions::NodeSelfReportedHealth;
+use duramen_api::leadership::{Leadership, LeadershipCursor};
 use duramen_api::live::LiveCluster;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::CONDITION_REPLICAS_MAX;
 use duramen_metadata::cluster::view::{MemoryPoolStatus, NodeStatusReport};
-use duramen_model::{GroupId, ReplicaId, Term};
-use std::collections::{BTreeMap, BTreeSet};
+use duramen_model::GroupId;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The reports that were sent on the current connection.
 #[derive(Default)]
 pub(super) struct SentReports {
-    led_groups: BTreeMap<GroupId, (Term, ReplicaId)>,
+    leaderships: LeadershipCursor,
     condition: Option<Arc<NodeSelfReportedHealth>>,
     status: Option<Arc<NodeStatusReport>>,
     has_recent_clock: bool,
@@ -22,7 +23,12 @@ pub(super) struct SentReports {
 impl SentReports {
     /// Adds to `frame` whatever has changed since the last frame.
     pub fn add_changes(&mut self, live: &LiveCluster, frame: &mut pb::PeerFrame) {
-        frame.leads = self.take_new_leaderships(live);
+        let gained = live.leaders.gained_since(&mut self.leaderships).into_iter();
+        frame.leads.extend(gained.map(|(group, term, replica)| pb::Leads {
+            group: group.raw(),
+            term: term.0,
+            replica: replica.raw(),
+        }));
         if !std::mem::replace(&mut self.has_recent_clock, true) {
             let report = live.time.report();
             frame.clock = Some(pb::ClockReport {
@@ -39,7 +45,7 @@ impl SentReports {
         let status = live.conditions.own_status();
         if self.status.as_ref() != Some(&status) {
             let before = self.status.replace(Arc::clone(&status)).unwrap_or_default();
-            frame.status = Some(self.status_change(&before, &status));
+            frame.status = Some(status_change(&live.leaders, &before, &status));
         }
     }
 
@@ -47,49 +53,40 @@ impl SentReports {
     pub fn expire_clock(&mut self) {
         self.has_recent_clock = false;
     }
+}
 
-    fn take_new_leaderships(&mut self, live: &LiveCluster) -> Vec<pb::Leads> {
-        let here = live.leaders.led_here().into_iter();
-        let here = here.filter_map(|(group, known)| Some((group, (known.term, known.leader?))));
-        let before = std::mem::replace(&mut self.led_groups, here.collect());
-        let new = self.led_groups.iter().filter(|(group, now)| before.get(group) != Some(now));
-        let new = new.map(|(group, (term, replica))| pb::Leads {
-            group: group.raw(),
-            term: term.0,
-            replica: replica.raw(),
-        });
-        new.collect()
-    }
-
-    fn status_change(
-        &self,
-        before: &NodeStatusReport,
-        now: &NodeStatusReport,
-    ) -> pb::NodeStatusChange {
-        let changed =
-            now.replicas.iter().filter(|(group, it)| before.replicas.get(group) != Some(it));
-        let changed = changed.map(|(group, replica)| pb::ReplicaStatusChange {
+fn status_change(
+    leaders: &Leadership,
+    before: &NodeStatusReport,
+    now: &NodeStatusReport,
+) -> pb::NodeStatusChange {
+    let mut change = pb::NodeStatusChange {
+        capacity_bytes: now.capacity_bytes,
+        connected_peers: now.connected_peers.iter().map(|node| node.0).collect(),
+        serves_clients: now.serves_clients,
+        queue_memory: now.queue_memory.map(pool_to_pb),
+        services_memory: now.services_memory.map(pool_to_pb),
+        ..Default::default()
+    };
+    for group in now.replicas_changed_since(before) {
+        let Some(replica) = now.replicas.get(&group) else {
+            change.removed_replicas.push(group.raw());
+            continue;
+        };
+        change.replicas.push(pb::ReplicaStatusChange {
             group: group.raw(),
             bytes: replica.bytes,
             copy_bytes_per_second: replica.copy_bytes_per_second,
             state_bytes: replica.state_bytes,
             term: replica.term.0,
             // The replica may have been elected since it was measured.
-            leaderless: replica.is_leaderless && !self.led_groups.contains_key(group),
+            leaderless: replica.is_leaderless
+                && leaders.of(group).is_none_or(|known| known.led_here.is_none()),
             lagging_nodes: replica.lagging.iter().map(|node| node.0).collect(),
             caught_up_learners: replica.caught_up_learners.iter().map(|id| id.raw()).collect(),
         });
-        let removed = before.replicas.keys().filter(|group| !now.replicas.contains_key(group));
-        pb::NodeStatusChange {
-            capacity_bytes: now.capacity_bytes,
-            connected_peers: now.connected_peers.iter().map(|node| node.0).collect(),
-            serves_clients: now.serves_clients,
-            queue_memory: now.queue_memory.map(pool_to_pb),
-            services_memory: now.services_memory.map(pool_to_pb),
-            replicas: changed.collect(),
-            removed_replicas: removed.map(|group| group.raw()).collect(),
-        }
     }
+    change
 }
 
 fn pool_to_pb(pool: MemoryPoolStatus) -> pb::MemoryPoolStatus {
@@ -119,6 +116,7 @@ fn condition_to_pb(condition: &NodeSelfReportedHealth) -> pb::NodeCondition {
 mod tests {
     use super::*;
     use duramen_metadata::cluster::view::ReplicaStatus;
+    use duramen_model::{ReplicaId, Term};
 
     #[test]
     fn only_changes_are_sent_and_a_leader_withdraws_nothing() {
@@ -130,8 +128,7 @@ mod tests {
                 is_leaderless: true,
                 ..Default::default()
             };
-            let replicas =
-                Arc::new(replicas.iter().map(|(group, term)| (*group, status(*term))).collect());
+            let replicas = replicas.iter().map(|(group, term)| (*group, status(*term))).collect();
             live.conditions.set_own_status(&NodeStatusReport { replicas, ..Default::default() });
             let mut frame = pb::PeerFrame::default();
             sent.add_changes(&live, &mut frame);

@@ -158,7 +158,7 @@ impl NodeConditionMonitor {
                 condition.is_disk_full = failures.is_disk_full || self.context.space.is_full();
                 condition.failed_replicas = failures.failed_replicas;
                 if let Some(statuses) = statuses {
-                    status.replicas = Arc::new(statuses);
+                    status.replicas = statuses;
                     can_serve = actors.runs_services(&self.view.control.catalogue())
                         && !condition.failed_replicas.contains(&GroupId::CONTROLLER)
                         && self.metrics.certificates.as_ref().is_none_or(|it| it.are_current());
@@ -343,8 +343,7 @@ impl ServingActors {
     /// Returns whether the node follows the catalogue, and can run the services of the internal partitions that it leads.
     fn runs_services(&self, catalogue: &Catalogue) -> bool {
         let services = self.root.child("services");
-        let internal = catalogue.topics.iter().filter(|(_, topic)| topic.internal().is_some());
-        let hosts = internal.flat_map(|(name, topic)| {
+        let hosts = catalogue.topics.internal().flat_map(|(name, topic)| {
             (0..topic.partitions.len()).map(move |number| format!("{name}-{number}"))
         });
         let mut paths = SERVICE_ACTORS

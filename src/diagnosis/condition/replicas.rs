@@ -7,9 +7,9 @@ use duramen_actors::partition::published::Phase;
 use duramen_api::compaction::CompactionState;
 use duramen_api::conditions::NodeSelfReportedHealth;
 use duramen_api::partition::{PartitionState, ReplicaRole};
-use duramen_metadata::cluster::view::ReplicaStatus;
+use duramen_metadata::cluster::view::{ReplicaStatus, ReplicaStatuses};
 use duramen_model::{GroupId, RaftIndex};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Reported sizes keep this many leading bits, which is an error of less than 1 %.
@@ -68,14 +68,12 @@ pub(super) fn total_bytes(replicas: &[HostedReplica]) -> Option<u64> {
 pub(super) struct ReplicaMeter {
     log_ends: BTreeMap<GroupId, LogEndSamples>,
     learner_sizes: BTreeMap<GroupId, SizeSamples>,
+    /// The last result. Only changed entries are replaced, so that successive results share the others.
+    statuses: ReplicaStatuses,
 }
 
 impl ReplicaMeter {
-    pub fn measure(
-        &mut self,
-        replicas: &[HostedReplica],
-        now: Duration,
-    ) -> BTreeMap<GroupId, ReplicaStatus> {
+    pub fn measure(&mut self, replicas: &[HostedReplica], now: Duration) -> ReplicaStatuses {
         let mut earlier = std::mem::take(&mut self.log_ends);
         let mut earlier_sizes = std::mem::take(&mut self.learner_sizes);
         let statuses = replicas.iter().map(|(group, handle)| {
@@ -96,7 +94,18 @@ impl ReplicaMeter {
             }
             (*group, status)
         });
-        statuses.collect()
+        for (group, status) in statuses {
+            if self.statuses.get(&group) != Some(&status) {
+                self.statuses.insert(group, status);
+            }
+        }
+        if self.statuses.len() > replicas.len() {
+            let hosted: BTreeSet<_> = replicas.iter().map(|(group, _)| group).collect();
+            for group in self.statuses.clone().keys().filter(|group| !hosted.contains(group)) {
+                self.statuses.remove(group);
+            }
+        }
+        self.statuses.clone()
     }
 }
 

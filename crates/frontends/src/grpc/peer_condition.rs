@@ -7,7 +7,6 @@ use duramen_client::wire::peer::CONDITION_REPLICAS_MAX;
 use duramen_metadata::cluster::CLUSTER_NODES_MAX;
 use duramen_metadata::cluster::view::{MemoryPoolStatus, NodeStatusReport, ReplicaStatus};
 use duramen_model::{GroupId, NodeId, ReplicaId, Term, Timestamp};
-use std::sync::Arc;
 
 /// The maximum number of ports that are read from one peer's health report.
 const PORTS_MAX: usize = 16;
@@ -64,7 +63,7 @@ pub fn apply_status_change(
     status.queue_memory = change.queue_memory.map(pool_from_pb);
     status.services_memory = change.services_memory.map(pool_from_pb);
     for group in change.removed_replicas.into_iter().filter_map(GroupId::from_raw) {
-        Arc::make_mut(&mut status.replicas).remove(&group);
+        status.replicas.remove(&group);
     }
     let mut withdrawn = Vec::new();
     for changed in change.replicas {
@@ -83,7 +82,7 @@ pub fn apply_status_change(
                 lagging,
                 caught_up_learners: learners.copied().filter_map(ReplicaId::from_raw).collect(),
             };
-            Arc::make_mut(&mut status.replicas).insert(group, replica);
+            status.replicas.insert(group, replica);
         }
     }
     withdrawn

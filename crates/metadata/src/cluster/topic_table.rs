@@ -23,6 +23,7 @@ struct Indexes {
     names: OrdMap<TopicId, TopicName>,
     internal: OrdSet<TopicName>,
     restoring: OrdSet<TopicName>,
+    compacted: OrdSet<TopicName>,
     partition_count: usize,
     loads: NodeLoads,
 }
@@ -73,6 +74,11 @@ impl TopicTable {
     /// Returns the topics that are being restored.
     pub fn restoring(&self) -> impl Iterator<Item = (&TopicName, &Topic)> {
         self.indexes.restoring.iter().filter_map(|name| self.get_key_value(name))
+    }
+
+    /// Returns the topics whose settings ask for compaction.
+    pub fn compacted(&self) -> impl Iterator<Item = (&TopicName, &Topic)> {
+        self.indexes.compacted.iter().filter_map(|name| self.get_key_value(name))
     }
 
     pub fn len(&self) -> usize {
@@ -171,6 +177,9 @@ impl Indexes {
         if topic.settings.restoring().is_some() {
             self.restoring.insert(name.clone());
         }
+        if topic.settings.asks_compaction() {
+            self.compacted.insert(name.clone());
+        }
         self.partition_count += topic.partitions.len();
         topic.partitions.iter().for_each(|placement| self.loads.add_placement(placement));
     }
@@ -178,6 +187,7 @@ impl Indexes {
     fn remove(&mut self, name: &TopicName, topic: &Topic) {
         self.names.remove(&topic.id);
         self.internal.remove(name);
+        self.compacted.remove(name);
         self.restoring.remove(name);
         self.partition_count -= topic.partitions.len();
         topic.partitions.iter().for_each(|placement| self.loads.remove_placement(placement));

@@ -6,6 +6,8 @@ use super::LocalReplicaRegistry;
 use super::files::ReplicaIdentityFile;
 use super::partition::{ReplicaStartSpec, SharedReplicaDeps};
 use duramen_model::TopicName;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// Returns whether the file system of an open data directory ignores case, by looking for its file `VERSION` under
@@ -14,11 +16,42 @@ pub(crate) fn ignores_case(data_dir: &Path) -> bool {
     data_dir.join("vERSION").exists()
 }
 
-/// Returns whether one of `names` differs from the name of the replica's topic only in case.
-pub(super) fn has_case_collision(plan: &ReplicaStartSpec, names: &[TopicName]) -> bool {
-    plan.topic_partition
-        .as_ref()
-        .is_some_and(|(own, _)| names.iter().any(|name| differ_only_in_case(own, name)))
+/// Topic names, grouped by their spelling in lower case.
+#[derive(Debug, Default)]
+pub(super) struct TopicSpellings(BTreeMap<String, BTreeSet<TopicName>>);
+
+impl TopicSpellings {
+    pub fn insert(&mut self, name: &TopicName) {
+        self.0.entry(name.as_str().to_ascii_lowercase()).or_default().insert(name.clone());
+    }
+
+    pub fn remove(&mut self, name: &TopicName) {
+        if let Entry::Occupied(mut names) = self.0.entry(name.as_str().to_ascii_lowercase()) {
+            names.get_mut().remove(name);
+            if names.get().is_empty() {
+                names.remove();
+            }
+        }
+    }
+
+    /// Returns the names that differ from `name` only in case.
+    pub fn twins_of(&self, name: &TopicName) -> Vec<TopicName> {
+        let names = self.0.get(&name.as_str().to_ascii_lowercase()).into_iter().flatten();
+        names.filter(|other| *other != name).cloned().collect()
+    }
+}
+
+/// Returns the topics of `plans` whose names differ only in case from that of a local topic, or of another plan's.
+pub(super) fn colliding_topics(
+    plans: &[ReplicaStartSpec],
+    registry: &LocalReplicaRegistry,
+) -> BTreeSet<TopicName> {
+    let topics = plans.iter().filter_map(|plan| Some(plan.topic_partition.as_ref()?.0.clone()));
+    let mut topics: BTreeSet<_> = topics.collect();
+    let mut planned = TopicSpellings::default();
+    topics.iter().for_each(|topic| planned.insert(topic));
+    topics.retain(|it| !planned.twins_of(it).is_empty() || !registry.twins_of(it).is_empty());
+    topics
 }
 
 /// Returns the plans whose directories are safe to use. A plan is left out if its directory belongs to a local replica
@@ -28,10 +61,9 @@ pub(super) fn with_own_directory(
     registry: &LocalReplicaRegistry,
     context: &SharedReplicaDeps,
 ) -> Vec<ReplicaStartSpec> {
-    let names = registry.topics();
     let belongs_to_twin = |plan: &ReplicaStartSpec| {
         let Some((own, partition)) = &plan.topic_partition else { return false };
-        let twins = names.iter().filter(|name| differ_only_in_case(own, name));
+        let twins = registry.twins_of(own).into_iter();
         twins.filter_map(|name| registry.local(name.as_str(), *partition)).any(|twin| {
             let mark =
                 ReplicaIdentityFile::read(&*context.disk, &plan.directory(&context.settings));
@@ -44,6 +76,20 @@ pub(super) fn with_own_directory(
     plans.iter().filter(|plan| !belongs_to_twin(plan)).cloned().collect()
 }
 
-fn differ_only_in_case(one: &TopicName, other: &TopicName) -> bool {
-    one != other && one.as_str().eq_ignore_ascii_case(other.as_str())
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_twin_differs_only_in_case_and_goes_with_its_topic() {
+        let [lower, upper, other] =
+            ["orders", "Orders", "order"].map(|it| TopicName::new(it).unwrap());
+        let mut spellings = TopicSpellings::default();
+        [&lower, &upper, &other].into_iter().for_each(|name| spellings.insert(name));
+        assert_eq!(spellings.twins_of(&other), []);
+        assert_eq!(spellings.twins_of(&upper), std::slice::from_ref(&lower));
+        spellings.remove(&lower);
+        assert_eq!(spellings.twins_of(&upper), []);
+        assert_eq!(spellings.twins_of(&lower), [upper]);
+    }
 }

@@ -62,7 +62,7 @@ pub(crate) use registry::RegistryEntry;
 pub use registry::{LocalReplica, LocalReplicaRegistry, RunningOrAbsentReplica};
 use slog::{Logger, info, o};
 use slots::{recover, start};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -176,11 +176,9 @@ impl Partitions {
         registry.put(recovered);
     }
 
-    /// Returns the total bytes that the current replicas have appended, as leaders or followers.
+    /// Returns the total bytes that this node's replicas have appended, as leaders or followers.
     pub fn appended_bytes(&self) -> u64 {
-        let replicas = self.0.registry.all();
-        let started = replicas.iter().filter_map(|(_, _, local)| local.started());
-        started.map(|partition| partition.metrics.appended_bytes.get()).sum()
+        self.0.context.io_pool.appended_bytes.get()
     }
 
     /// Creates the first partition of a node that bootstraps a cluster, or adopts the log that a release without
@@ -357,16 +355,14 @@ impl Partitions {
         let change = ReplicasChange { seen_incarnation, put, removed: Vec::new() };
         self.record(change, new.clone()).await?;
         *seen = seen_incarnation.max(*seen);
-        let mut names = self.0.registry.topics();
-        names.extend(new.iter().filter_map(|plan| Some(plan.topic_partition.as_ref()?.0.clone())));
-        names.dedup();
-        if !is_large(new.len()) && !new.iter().any(|plan| needs_file_check(plan, &names)) {
-            self.start_all(new, &names);
+        let colliding = case_conflicts::colliding_topics(&new, &self.0.registry);
+        if !is_large(new.len()) && !new.iter().any(|plan| needs_file_check(plan, &colliding)) {
+            self.start_all(new, &colliding);
             return Ok(());
         }
         let partitions = self.clone();
         blocking(move || {
-            partitions.start_all(new, &names);
+            partitions.start_all(new, &colliding);
             // The thread holds the lock, because it keeps running if the caller is restarted.
             drop(seen);
         })
@@ -375,14 +371,14 @@ impl Partitions {
     }
 
     /// Starts and registers new replicas. Blocks on disk I/O for each one that [`needs_file_check`].
-    fn start_all(&self, new: Vec<ReplicaStartSpec>, names: &[TopicName]) {
+    fn start_all(&self, new: Vec<ReplicaStartSpec>, colliding: &BTreeSet<TopicName>) {
         let SharedLocalReplicasState { parent, context, registry, logger, .. } = &*self.0;
         let mut started = Vec::with_capacity(new.len());
         for plan in new {
             info!(logger, "a replica was assigned to this node"; "partition" => plan.name(),
                 "replica" => %plan.replica_id);
             let Some((topic, partition)) = plan.topic_partition.clone() else { continue };
-            let local = if needs_file_check(&plan, names) {
+            let local = if needs_file_check(&plan, colliding) {
                 recover(parent, context, plan)
             } else {
                 start(parent, context, plan)
@@ -554,11 +550,12 @@ fn delete(
     })
 }
 
-/// Returns whether a new replica could wrongly start empty, or on the files of one of the topics in `names`.
-fn needs_file_check(plan: &ReplicaStartSpec, names: &[TopicName]) -> bool {
+/// Returns whether a new replica could wrongly start empty, or on another topic's files because its own topic is one of
+/// the `colliding` ones.
+fn needs_file_check(plan: &ReplicaStartSpec, colliding: &BTreeSet<TopicName>) -> bool {
     plan.starts_from_uploaded_files()
         || plan.rebuilt_by.is_some()
-        || case_conflicts::has_case_collision(plan, names)
+        || plan.topic_partition.as_ref().is_some_and(|(topic, _)| colliding.contains(topic))
 }
 
 /// Applies `change` to the directories of several replicas in parallel. This is faster because most of the time goes

@@ -1,5 +1,6 @@
 //! The registry in which other components look up this node's replicas.
 
+use super::case_conflicts::TopicSpellings;
 use super::partition::{ReplicaStartSpec, RunningReplica};
 use super::shards::ReplicaShard;
 use arc_swap::ArcSwap;
@@ -8,6 +9,7 @@ use duramen_api::partition::{Partition as PartitionObject, PartitionState};
 use duramen_metadata::cluster::INTERNAL;
 use duramen_model::{GroupId, TopicName};
 use duramen_supervision::ActorPath;
+use imbl::OrdMap;
 use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,6 +26,7 @@ pub struct LocalReplicaRegistry(Arc<ReplicaRegistryInner>);
 struct ReplicaRegistryInner {
     table: ArcSwap<ReplicasByTopic>,
     by_group: RwLock<BTreeMap<GroupId, Arc<LocalReplica>>>,
+    spellings: RwLock<TopicSpellings>,
     /// Notified when replicas are added or removed.
     changes: Notify,
     /// Whether the node's startup is complete. See [`LocalReplicaRegistry::has_recovered`].
@@ -32,8 +35,8 @@ struct ReplicaRegistryInner {
     is_migrating: watch::Sender<bool>,
 }
 
-/// The replicas by topic and partition. Each topic's map is in an `Arc`, so that an update copies only changed topics.
-type ReplicasByTopic = BTreeMap<TopicName, Arc<BTreeMap<u32, Arc<LocalReplica>>>>;
+/// The replicas by topic and partition. Copies share their unchanged parts, so an update copies only changed topics.
+type ReplicasByTopic = OrdMap<TopicName, Arc<BTreeMap<u32, Arc<LocalReplica>>>>;
 
 /// A local replica with its topic and partition number.
 pub(crate) type RegistryEntry = (TopicName, u32, Arc<LocalReplica>);
@@ -155,6 +158,11 @@ impl LocalReplicaRegistry {
         self.0.table.load().keys().cloned().collect()
     }
 
+    /// Returns the local topics whose names differ from `name` only in case.
+    pub(super) fn twins_of(&self, name: &TopicName) -> Vec<TopicName> {
+        self.0.spellings.read().twins_of(name)
+    }
+
     pub fn of_topics(&self, names: &BTreeSet<TopicName>) -> Vec<RegistryEntry> {
         let table = self.0.table.load();
         let found = names.iter().filter_map(|name| table.get_key_value(name));
@@ -171,7 +179,6 @@ impl LocalReplicaRegistry {
         here.map(|(n, local)| (*n, Arc::clone(local))).collect()
     }
 
-    /// Adds replicas. Pass them in one batch, because each call copies the list of topics.
     pub fn put(&self, started: Vec<RegistryEntry>) {
         // Update the `has_recovered` flag first, because the new replicas would otherwise look like an unfinished
         // startup of the node.
@@ -182,6 +189,7 @@ impl LocalReplicaRegistry {
     fn insert(&self, started: &[RegistryEntry]) {
         let groups = started.iter().map(|(_, _, local)| (local.plan.group, Arc::clone(local)));
         self.0.by_group.write().extend(groups);
+        started.iter().for_each(|(topic, ..)| self.0.spellings.write().insert(topic));
         self.0.table.rcu(|table| {
             let mut table = ReplicasByTopic::clone(table);
             for (topic, partition, local) in started {
@@ -218,11 +226,17 @@ impl LocalReplicaRegistry {
             for (topic, partition, _) in gone {
                 if let Some(partitions) = table.get_mut(topic) {
                     Arc::make_mut(partitions).remove(partition);
+                    if partitions.is_empty() {
+                        table.remove(topic);
+                    }
                 }
             }
-            table.retain(|_, partitions| !partitions.is_empty());
             table
         });
+        let table = self.0.table.load();
+        for (topic, ..) in gone.iter().filter(|(topic, ..)| !table.contains_key(topic)) {
+            self.0.spellings.write().remove(topic);
+        }
         self.0.changes.notify_waiters();
     }
 

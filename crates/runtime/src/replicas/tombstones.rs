@@ -53,8 +53,7 @@ async fn run(
     loop {
         let catalogue = catalogues.borrow_and_update().clone();
         let is_current = catalogue.has_loaded();
-        let compacted =
-            catalogue.topics.iter().filter(|(_, it)| is_current && it.settings.asks_compaction());
+        let compacted = catalogue.topics.compacted().filter(|_| is_current);
         futures_util::stream::iter(compacted)
             .for_each_concurrent(TOPICS_MAX, |(name, topic)| {
                 send_expiry_limits(&topics, &*compaction, &catalogue, name, topic)

@@ -79,7 +79,11 @@ fn correcting_records(
 }
 
 fn groups_topic(catalogue: &Catalogue) -> Option<&Topic> {
-    catalogue.topics.values().find(|topic| topic.internal() == Some(GROUPS_SERVICE))
+    catalogue
+        .topics
+        .internal()
+        .map(|(_, topic)| topic)
+        .find(|topic| topic.internal() == Some(GROUPS_SERVICE))
 }
 
 /// Queries all group coordinators. Without a survivor, they may have the only evidence of the partition's end.

@@ -16,7 +16,7 @@ fn in_sync(has_broken_link: bool, connected: &[u32], lagging: &[u32]) -> Vec<u32
     far.reachability = Reachability::Uncertain;
     let status = Arc::make_mut(leader.status.as_mut().unwrap());
     status.connected_peers = connected.iter().copied().map(NodeId).collect();
-    let replica = Arc::make_mut(&mut status.replicas).get_mut(&GroupId::LOG).unwrap();
+    let replica = status.replicas.get_mut(&GroupId::LOG).unwrap();
     replica.lagging = lagging.iter().copied().map(NodeId).collect();
 
     let snapshot: ClusterSnapshot = (1..=3).map(NodeId).zip([own, far, leader]).collect();

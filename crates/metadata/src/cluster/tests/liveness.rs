@@ -40,7 +40,7 @@ impl PlannerInputs {
                 capacity_bytes: Some(u64::MAX),
                 connected_peers: liveness.alive.clone(),
                 serves_clients: true,
-                replicas: Arc::new(replicas.collect()),
+                replicas: replicas.collect(),
                 ..NodeStatusReport::default()
             }));
             (*id, NodeView { condition, status, ..NodeView::of(entry, reachability) })

@@ -157,7 +157,7 @@ impl ReportingCluster {
                     .queue_pool_bytes
                     .get(id)
                     .map(|&bytes_max| MemoryPoolStatus { bytes_max, fill_percent: 0 }),
-                replicas: Arc::new(replicas.remove(id).unwrap_or_default()),
+                replicas: replicas.remove(id).into_iter().flatten().collect(),
                 ..Default::default()
             };
             let reachability =

@@ -16,7 +16,7 @@ pub use maintenance::StopImpact;
 pub use memory::Room;
 pub use progress::CopyProgress;
 pub use removal::{RemovalRisk, ReplicaCondition, check_removal};
-pub use status::{MemoryPoolStatus, NodeStatusReport, ReplicaStatus};
+pub use status::{MemoryPoolStatus, NodeStatusReport, ReplicaStatus, ReplicaStatuses};
 
 use super::catalogue::{Catalogue, Node, NodeState, Placement, ReplicaState, SLOW_DISK_LABEL};
 use super::damage::{self, DAMAGED_LABEL};

@@ -4,8 +4,13 @@
 use crate::cluster::QUEUE_SERVICE;
 use duramen_model::memory::MemoryPool;
 use duramen_model::{GroupId, NodeId, ReplicaId, Term};
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
+use std::collections::BTreeSet;
+
+/// The reports on a node's replicas. Copies share their unchanged parts, so copying, comparing and sending them costs
+/// time in proportion to what has changed.
+pub type ReplicaStatuses = OrdMap<GroupId, ReplicaStatus>;
 
 /// What a node has measured about itself. The default value describes a node that has measured nothing yet.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -21,14 +26,21 @@ pub struct NodeStatusReport {
     pub queue_memory: Option<MemoryPoolStatus>,
     /// The node's memory for the state of the other services.
     pub services_memory: Option<MemoryPoolStatus>,
-    /// The node's replicas. The map is shared, because the other fields are updated more often.
-    pub replicas: Arc<BTreeMap<GroupId, ReplicaStatus>>,
+    pub replicas: ReplicaStatuses,
 }
 
 impl NodeStatusReport {
     /// Returns the report on the pool that holds the state of `service`.
     pub fn memory_for(&self, service: &str) -> Option<MemoryPoolStatus> {
         if service == QUEUE_SERVICE { self.queue_memory } else { self.services_memory }
+    }
+
+    /// Returns the Raft groups whose replica was added, changed or removed since the report `before`.
+    pub fn replicas_changed_since<'r>(&'r self, before: &'r Self) -> impl Iterator<Item = GroupId> {
+        before.replicas.diff(&self.replicas).map(|change| match change {
+            DiffItem::Add(group, _) | DiffItem::Remove(group, _) => *group,
+            DiffItem::Update { new: (group, _), .. } => *group,
+        })
     }
 
     /// Returns the learners that have finished their copies, in all groups that the node leads.

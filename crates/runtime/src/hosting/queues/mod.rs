@@ -285,7 +285,7 @@ fn shard_of(id: MessageId) -> QueueShardKey {
 }
 
 fn namespaces_in(catalogue: &Catalogue) -> Vec<Namespace> {
-    catalogue.topics.iter().filter_map(namespace).collect()
+    catalogue.topics.internal().filter_map(namespace).collect()
 }
 
 fn namespace_by_number(catalogue: &Catalogue, number: u32) -> Option<Namespace> {
