@@ -312,6 +312,35 @@ test("a search that breaks off says that it is incomplete", async ({ page, clust
   await expect(page.locator("main .notice")).toHaveCount(0);
 });
 
+test("a quarantined replica at the console's node hides no records", async ({ page, cluster }) => {
+  const { press, sees } = user(page);
+  cluster.create("frozen");
+  cluster.run("topic transfer frozen/0 --to n1");
+  cluster.run("produce frozen old");
+  cluster.run("actor quarantine frozen/0");
+  try {
+    cluster.run("produce frozen new");
+    await cluster.open(page, "records?topic=frozen&live=1", cluster.token("root"));
+    await expect(values(page)).toHaveText(["new", "old"]);
+    cluster.run("produce frozen newest");
+    await expect(values(page)).toHaveText(["newest", "new", "old"]);
+    await expect(page.locator("main .notice")).toHaveCount(0);
+
+    await page.goto(`${cluster.urls[0]}#/topics?filter=frozen`);
+    await expect(page.locator("[data-title=State] .badge")).toHaveText(["serving", "quarantined here"]);
+    await expect(page.locator("[data-title=Offsets]")).toHaveText("3");
+
+    await page.route(FETCH, (route) => (route.request().headers()["duramen-node"] ? route.abort() : route.continue()));
+    await page.goto(`${cluster.urls[0]}#/records?topic=frozen&text=new`);
+    await sees(/the leader of frozen\/0 did not respond.*No match in what could be read/s);
+    await page.unroute(FETCH);
+    await press("Search");
+    await expect(values(page)).toHaveText(["newest", "new"]);
+  } finally {
+    cluster.run("actor release frozen/0");
+  }
+});
+
 test("Back returns to the previous search, and a missing partition is named", async ({ page, cluster }) => {
   const { press, type, sees } = user(page);
   cluster.create("back");

@@ -50,7 +50,8 @@ export function omissions({ readers, missing, stalled, undecoded, dropped, error
     const some = readers.filter((reader) => offsetsOf(reader) > 0);
     return some.length > 0 && sentence(`${plural(sum(some, offsetsOf), "offset")} of ${namesOf(some)}`);
   };
-  const leaderless = readers.filter(({ hasLeader }) => !hasLeader);
+  const leaderless = readers.filter(({ leader }) => !leader);
+  const unconfirmed = readers.filter(({ leader, isFromFollower }) => leader && isFromFollower);
   const failures = [...(error ? [`it broke off: ${error.message}`] : []), ...unreadable(missing)].map(
     (cause) => `The search is incomplete, because ${cause}. Press Search to try again.`,
   );
@@ -59,6 +60,8 @@ export function omissions({ readers, missing, stalled, undecoded, dropped, error
     ...unreadable(stalled).map((cause) => `New records may be missing, because ${cause}.`),
     leaderless.length > 0 &&
       `The newest records may be missing, because there is no leader for ${namesOf(leaderless)}.`,
+    unconfirmed.length > 0 &&
+      `The newest records may be missing, because the leader of ${namesOf(unconfirmed)} did not respond.`,
     leftOut(
       ({ logEnd, stableEnd }) => logEnd - stableEnd,
       (offsets) => [

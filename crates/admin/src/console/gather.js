@@ -60,25 +60,22 @@ export async function findTopic(name) {
   return { cluster, topic: { ...topic, isReadOnly } };
 }
 
+/** A replica that is not running still reports its last role. @param {Partition} [it] */
+const leads = (it) => it?.role === "leader" && it.state === "serving";
+
 /**
- * Fetches the state of each partition from this node, or else from its leader. Unavailable partitions are left out.
+ * Fetches the state of each partition from its leader, or else from this node's replica, which may be behind. Unavailable
+ * partitions are left out. `local` has the states of this node's replicas.
  * @param {MetadataTopic} topic
- * @param {boolean} prefersLeaders Only leaders know the progress of the replicas.
  */
-export async function partitionsOf({ name, partitions }, prefersLeaders = false) {
-  /** @type {Map<number, Partition>} */
-  const found = new Map();
+export async function partitionsOf({ name, partitions }) {
   /** @param {number} [node] */
-  const add = async (node) => {
-    const answer = await optional(call("Log/Describe", { topic: name }, { node }));
-    for (const state of answer?.partitions ?? [])
-      if (!found.has(state.id) || state.role === "leader") found.set(state.id, state);
-  };
-  await add();
-  const wanted = partitions.filter(({ partition }) =>
-    prefersLeaders ? found.get(partition)?.role !== "leader" : !found.has(partition),
-  );
-  await Promise.all([...new Set(wanted.map(({ leader }) => leader))].filter(Boolean).map(add));
+  const describe = async (node) => (await optional(call("Log/Describe", { topic: name }, { node })))?.partitions ?? [];
+  const local = await describe();
+  const found = new Map(local.map((state) => [state.id, state]));
+  const leaders = new Set(partitions.filter(({ partition }) => !leads(found.get(partition))).map((it) => it.leader));
+  for (const state of (await Promise.all([...leaders].filter(Boolean).map(describe))).flat())
+    if (!found.has(state.id) || leads(state)) found.set(state.id, state);
   /**
    * Sums a value over the partitions. The sum is unknown unless all partitions are known.
    * @param {(state: Partition) => number} of
@@ -86,7 +83,8 @@ export async function partitionsOf({ name, partitions }, prefersLeaders = false)
   const total = (of) =>
     found.size < partitions.length ? undefined : [...found.values()].reduce((sum, state) => sum + of(state), 0);
   const records = total((state) => state.high_watermark - state.start_offset);
-  return { found, records, end: total((state) => state.high_watermark), size: total((state) => state.size_bytes) };
+  const [end, size] = [total((state) => state.high_watermark), total((state) => state.size_bytes)];
+  return { found, local, records, end, size };
 }
 
 /** Returns a partition's state. A replica also runs while its partition cannot store records. @param {Partition} it */

@@ -70,7 +70,7 @@ function encodingNote(topic, subjects) {
   return h("p.notice", {}, schemas, "The encodings Text and Hex bypass the schema. ", other);
 }
 
-/** @type {(topic: MetadataTopic, stored?: (partition: number) => unknown) => void} */
+/** @type {(topic: MetadataTopic, stored?: () => void) => void} */
 export function produce(topic, stored) {
   /** @type {Subjects} */
   let subjects = {};
@@ -116,7 +116,7 @@ export function produce(topic, stored) {
         `The record may be stored, by this attempt or an earlier one. The node says: ${error.message}. ${advice}`,
       );
     });
-    await stored?.(request.partition);
+    stored?.();
     return `Stored in ${topic.name}/${request.partition} at offset ${base_offset}`;
   });
 }

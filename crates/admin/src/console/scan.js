@@ -42,9 +42,12 @@ export class Reader {
     this.passed = 0;
     this.isStopped = false;
     this.place = { topic: topic.name, topic_id: topic.id, partition };
-    /** The nodes to try, beginning with the one that responded last. 0 is the node that serves the console. */
+    /** The nodes to try, in order. 0 is the node that serves the console. */
     this.nodes = [0];
-    this.hasLeader = false;
+    /** The node that leads the partition, or 0. */
+    this.leader = 0;
+    /** Whether the partition's end comes from another replica, which may be behind. */
+    this.isFromFollower = false;
     this.locate(topic);
     /** The partition's range of readable offsets when the reader was opened. */
     this.start = 0;
@@ -59,40 +62,45 @@ export class Reader {
     this.expired = 0;
   }
 
-  /** Learns where the partition's replicas are. @param {MetadataTopic} topic */
+  /** Learns where the partition's replicas are, and puts its leader first. @param {MetadataTopic} topic */
   locate({ partitions }) {
     const { leader = 0, replicas = [] } = partitions.find((one) => one.partition === this.place.partition) ?? {};
-    this.nodes = [...new Set([...this.nodes, leader, ...replicas])];
-    this.hasLeader = leader !== 0;
+    this.nodes = [...new Set([leader, ...this.nodes, ...replicas])];
+    this.leader = leader;
   }
 
-  /** @param {Partial<FetchRequest>} from */
+  /** Tries each node once, and begins the next fetch at the one that responded. @param {Partial<FetchRequest>} from */
   async fetch(from) {
     let failure;
-    for (let at = 0; at < this.nodes.length; at++) {
-      const node = this.nodes[at];
+    const tried = new Set();
+    const untried = () => this.nodes.find((node) => !tried.has(node));
+    for (let node = untried(); node !== undefined; node = untried()) {
+      tried.add(node);
       try {
         const answer = await call("Log/FetchOnce", { ...this.place, ...from }, { node });
         this.nodes = [...new Set([node, ...this.nodes])];
-        return { ...answer, records: answer.records.map((record) => ({ ...record, partition: this.place.partition })) };
+        const records = answer.records.map((record) => ({ ...record, partition: this.place.partition }));
+        return { ...answer, records, node };
       } catch (error) {
         if (FINAL.some((code) => hasCode(error, code))) throw error;
         failure = error;
       }
       // The partition may have moved to nodes that the reader does not know yet.
-      if (at === this.nodes.length - 1) this.locate((await findTopic(this.place.topic)).topic);
+      if (untried() === undefined) this.locate((await findTopic(this.place.topic)).topic);
     }
     throw failure;
   }
 
   /** Returns the end of the log. @param {boolean} isLinearizable Wait until the replica has all acknowledged records. */
   async findLogEnd(isLinearizable = false) {
-    return (await this.fetch({ ...LOG_END, ...(isLinearizable && { consistency: LINEARIZABLE }) })).high_watermark;
+    const end = await this.fetch({ ...LOG_END, ...(isLinearizable && { consistency: LINEARIZABLE }) });
+    this.isFromFollower = !isLinearizable && end.node !== this.leader;
+    return end.high_watermark;
   }
 
   async open(isLinearizable = false) {
     // The log's end is read first, so that a record that arrives in between does not look as if it were held back.
-    this.logEnd = await this.findLogEnd(isLinearizable && this.hasLeader);
+    this.logEnd = await this.findLogEnd(isLinearizable && this.leader !== 0);
     const first = await this.fetch({ start: true, max_records: 1 });
     this.start = first.base_offset;
     this.end = this.stableEnd = this.followed = first.high_watermark;

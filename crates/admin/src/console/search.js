@@ -151,7 +151,8 @@ export class Search {
     for (const reader of this.readers) reader.locate(topic);
     const states = (await partitionsOf(topic)).found;
     const behind = this.readers.filter(
-      ({ place, followed }) => states.get(place.partition)?.high_watermark !== followed,
+      ({ place, followed, isFromFollower }) =>
+        isFromFollower || states.get(place.partition)?.high_watermark !== followed,
     );
     // Without a filter, only the newest records fit on the page anyway. With one, any record may be the wanted one.
     const maySkip = !this.query.key && !this.query.text;

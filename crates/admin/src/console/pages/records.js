@@ -5,7 +5,6 @@
 /** @import {Page} from "../route.js" */
 /** @import {Found} from "../scan.js" */
 
-import { optional } from "../api.js";
 import { omissions, progress, scope } from "../coverage.js";
 import { shown } from "../decode.js";
 import { h } from "../dom.js";
@@ -15,7 +14,6 @@ import { findTopic } from "../gather.js";
 import { inspect, preview } from "../payload.js";
 import { paramsOf, typedTime } from "../query.js";
 import { param, pushParams, redraw, setParams } from "../route.js";
-import { Reader } from "../scan.js";
 import { Search } from "../search.js";
 import { badge, button, choice, code, empty, facts, field, form, link, muted, problem, table } from "../widgets.js";
 import { topicHeading } from "./topic.js";
@@ -38,7 +36,7 @@ function show(topic, record) {
 }
 
 /** @type {(topic: string, search: Search) => Child} */
-function currentValue(topic, { current, rows }) {
+function currentValue(topic, { current, rows, query }) {
   // A key with a schema is shown decoded, but a lookup of that text cannot find it. Do not report it as missing.
   if (!current || (!current.found && rows.some((record) => record.decoded?.key))) return undefined;
   const { found, newest, version, other_partitions } = current;
@@ -49,7 +47,7 @@ function currentValue(topic, { current, rows }) {
           Version: code(version),
           ...(other_partitions.length && { "Also in partitions": other_partitions.join(", ") }),
         })
-      : muted("This key has no current value.");
+      : muted(`This key has no current value${query.partition && ` in partition ${query.partition}`}.`);
   return h("section.card", { "aria-label": "Current value" }, about);
 }
 
@@ -130,12 +128,7 @@ export function records(left) {
     redraw();
   };
   const switchLive = () => (param("live") ? setParams({ live: "" }) : apply({ live: "1", from: "", at: "" }));
-  /**
-   * Waits until this node can read a newly produced record, because a follower gets it shortly after the leader.
-   * @type {(topic: MetadataTopic, partition: number) => Promise<void>}
-   */
-  const stored = async (topic, partition) => {
-    await optional(new Reader(topic, partition).findLogEnd(true));
+  const stored = () => {
     isNew ||= !param("live");
   };
   /** @param {MetadataTopic} topic */
@@ -176,10 +169,6 @@ export function records(left) {
       if (!left.aborted) search.more();
       if (!left.aborted) search.lookUp();
     } else if (param("live")) await search.follow(topic);
-    return () => [
-      topicHeading(topic, (partition) => stored(topic, partition)),
-      searchForm(topic),
-      search && results(search),
-    ];
+    return () => [topicHeading(topic, stored), searchForm(topic), search && results(search)];
   };
 }

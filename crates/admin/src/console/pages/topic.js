@@ -40,7 +40,7 @@ const FAILED = ["disk_full", "damaged", "failed"];
 
 /**
  * Renders the heading and the tabs that a topic's Records and Partitions pages share.
- * @type {(topic: MetadataTopic & {isReadOnly?: boolean}, stored?: (partition: number) => unknown) => Child}
+ * @type {(topic: MetadataTopic & {isReadOnly?: boolean}, stored?: () => void) => Child}
  */
 export function topicHeading(topic, stored) {
   const tabs = Object.entries({ records: "Records", topic: "Partitions" }).map(([page, title]) =>
@@ -91,7 +91,7 @@ function partitions(cluster, topic, found, nodes) {
         : badge("no_leader"),
     Followers: ({ replicas, leader, is }) =>
       replicas.length > 1 ? replicas.filter((id) => id !== leader).map((id) => [follower(id, is), " "]) : "–",
-    "#Term": ({ term }) => count(term),
+    "#Term": ({ term }) => count(term || undefined),
     "#Start": ({ is }) => count(is?.start_offset),
     "#End": ({ is }) => count(is?.high_watermark),
     "#Size": ({ is }) => bar(is?.size_bytes, size, bytes),
@@ -129,7 +129,7 @@ export function topic() {
     const unread = [];
     const [{ found, records, size, end }, { lags, missing }, described, explained, status, defaults] =
       await Promise.all([
-        partitionsOf(topic, true),
+        partitionsOf(topic),
         findLags(cluster),
         call("Admin/DescribeTopic", { name }).catch(({ message }) => {
           unread.push(`Details of the topic are missing: ${message}`);
@@ -149,7 +149,7 @@ export function topic() {
     return () => [
       topicHeading(topic),
       warnings(unread),
-      waits.length > 0 && card("Needs attention", firstOf(waits.map(explanation))),
+      waits.length > 0 && card("Needs attention here", firstOf(waits.map(explanation))),
       h(
         "div.charts",
         {},

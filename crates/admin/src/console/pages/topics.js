@@ -23,6 +23,7 @@ import {
   PRIMARY,
   paged,
   passes,
+  prose,
   table,
   toggle,
 } from "../widgets.js";
@@ -32,11 +33,14 @@ const ROWS = 20;
 
 /** @param {MetadataTopic} topic @param {boolean} mayDescribe */
 async function rowOf(topic, mayDescribe) {
-  const { found, records, size, end } = mayDescribe ? await partitionsOf(topic) : { found: new Map() };
+  const { found, local, records, size, end } = mayDescribe
+    ? await partitionsOf(topic)
+    : { found: new Map(), local: [] };
   const faulty = [...found.values()].map(stateOf).find((state) => state !== "serving");
   const isLed = topic.partitions.every(({ leader }) => leader);
   const state = faulty ?? (!isLed ? "no_leader" : !mayDescribe ? "" : end === undefined ? "unknown" : "serving");
-  return { ...topic, records, size, state, rates: rate(sample(`end ${topic.id}`, end)) };
+  const localFault = local.map((replica) => replica.state).find((own) => own !== "serving" && own !== state);
+  return { ...topic, records, size, state, localFault, rates: rate(sample(`end ${topic.id}`, end)) };
 }
 
 /** @type {Page} */
@@ -72,7 +76,10 @@ export function topics() {
         rows,
         {
           Topic: ({ id, name }) => [link(name, "records", { topic: name }), " ", internal.has(id) && badge("internal")],
-          State: ({ name, state }) => (state ? link(badge(state), "topic", { topic: name }) : muted("needs describe")),
+          State: ({ name, state, localFault }) => [
+            state ? link(badge(state), "topic", { topic: name }) : muted("needs describe"),
+            localFault && prose(badge(`${localFault} here`, "warn")),
+          ],
           "#Partitions": ({ partitions }) => count(partitions.length),
           "#Offsets": ({ records }) => count(records),
           "#Records/s": ({ rates }) => spark(rates),
