@@ -66,6 +66,11 @@ pub trait TopicsApi: Send + Sync + 'static {
     /// The leader of a partition, as far as this node knows.
     fn leader(&self, topic: &str, partition: u32) -> Option<LeaderHint>;
 
+    /// Returns whether [`TopicsApi::leader`] is another node.
+    fn is_led_elsewhere(&self, _topic: &str, _partition: u32) -> bool {
+        false
+    }
+
     /// Resolves once `condition` holds. It is checked whenever the catalogue, a leader, a node's reachability or the
     /// set of local replicas changes. The default checks it only once. The caller must apply a timeout.
     fn wait_until<'a>(&'a self, condition: WaitCondition<'a>) -> BoxFuture<'a, ()> {

@@ -8,9 +8,9 @@ use duramen_api::append::AppendRequest;
 use duramen_api::current_topic::{
     FreshlyResolvedTopic, LinearizableReadTopic, partition_by_id, read_while_confirming,
 };
-use duramen_api::partition::Isolation;
 use duramen_api::partition::{
-    LeaderHint, Partition, PartitionApi, PendingAck, ProduceError, ReadError, until_stable,
+    Isolation, LeaderHint, Partition, PartitionApi, PendingAck, ProduceError, ReadError,
+    until_stable,
 };
 use duramen_api::topics::{LocalOrRemotePartition, TopicError, Topics};
 use duramen_client::wire::convert::record_to_duramen;
@@ -131,7 +131,7 @@ impl PartitionRouter {
     ) -> Result<PendingAck, RoutedAppendError> {
         self.admit_flood(topic, partition, client, || what.len_bytes())?;
         let leader = match self.topics.partition(topic, partition)? {
-            LocalOrRemotePartition::Here(here) if !here.is_follower() => {
+            LocalOrRemotePartition::Here(here) if self.takes_writes(&here, topic, partition) => {
                 let request = match what {
                     AppendPayload::Records(records) => AppendRequest::Records(records),
                     AppendPayload::Batches(batches) => AppendRequest::Batches(batches),
@@ -160,6 +160,13 @@ impl PartitionRouter {
             }
             (_, leader, _) => Err(self.not_leader(topic, partition, leader).into()),
         }
+    }
+
+    /// Returns whether a partition's writes go to its replica on this node. A replica that is starting or out of service
+    /// gets them, and rejects them with its reason, only while no other node leads.
+    pub fn takes_writes(&self, here: &Partition, topic: &str, partition: u32) -> bool {
+        here.leads().is_some()
+            || !here.is_follower() && !self.topics.is_led_elsewhere(topic, partition)
     }
 
     /// Rejects an append if its client is being throttled for sending the partition far more data than usual.

@@ -325,7 +325,11 @@ impl KeyValueRequestHandler {
         self.route.quotas.admit_write(by.client_to_charge(), || record.len_bytes())?;
         self.route.admit_flood(name, partition, by.client_to_charge(), || record.len_bytes())?;
         let here = match partition_by_id(&self.route.topics, name, topic.id, partition)? {
-            LocalOrRemotePartition::Here(here) if !here.is_follower() => here,
+            LocalOrRemotePartition::Here(here)
+                if self.route.takes_writes(&here, name, partition) =>
+            {
+                here
+            }
             _ => return self.forward(by, request, current, partition).await,
         };
         let has_value = record.value.is_some();

@@ -1,12 +1,13 @@
 // Appends and reads at nodes that do not lead.
 
 use super::{append, other_than};
-use crate::harness::binary::run;
+use crate::harness::binary::{http, run};
 use duramen::testing::{Cluster, block_on};
 use duramen_api::partition::PartitionApi;
 use duramen_client::partition_of_key;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::pb::log::v1 as proglog;
+use duramen_cluster::peers::router::Route;
 use duramen_model::{FIRST_TOPIC, Offset};
 use duramen_sim::simulate;
 use tonic::Code;
@@ -40,6 +41,25 @@ fn records_that_are_produced_at_a_follower_reach_the_leader() {
         assert_eq!(block_on(produce(&cluster, follower)).unwrap(), 0);
         assert_eq!(block_on(proglog_produce(&cluster, follower)).unwrap(), 1);
         assert_eq!(cluster.node(leader).values().unwrap(), [b"hello", b"hello"]);
+    });
+}
+
+#[test]
+fn a_node_whose_leader_was_quarantined_forwards_writes_to_the_next_leader() {
+    simulate(|| {
+        let cluster = Cluster::start(3);
+        cluster.until_settled();
+        let former = cluster.leader_of(FIRST_TOPIC, 0);
+        let node = cluster.node(former);
+        block_on(node.tree().quarantine(&node.path("partitions/log/0"), "a test")).unwrap();
+        let group = cluster.group(FIRST_TOPIC, 0);
+        node.until("it knows the next leader", |node| {
+            matches!(node.cluster().route(group), Route::Remote(_))
+        });
+        assert_eq!(block_on(produce(&cluster, former)).unwrap(), 0);
+        let (status, text) =
+            http(&node.http_addr().to_string(), "PUT", "/v1/topics/log/keys/k", "v");
+        assert!((200..300).contains(&status), "{status} {text}");
     });
 }
 

@@ -19,6 +19,7 @@ use duramen_api::topics::{
 use duramen_api::wait::WaitCondition;
 use duramen_cluster::peers::RemoteNodeClient;
 use duramen_cluster::peers::connection_pool::PeerConnectionPool;
+use duramen_cluster::peers::router::Route;
 use duramen_metadata::cluster::view::ClusterSnapshot;
 use duramen_metadata::cluster::{Catalogue, NodeState, Topic};
 use duramen_model::{Durability, GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
@@ -183,6 +184,11 @@ impl TopicsApi for NodeTopicService {
 
     fn leader(&self, topic: &str, partition: u32) -> Option<LeaderHint> {
         self.leader_of(self.group(topic, partition)?)
+    }
+
+    fn is_led_elsewhere(&self, topic: &str, partition: u32) -> bool {
+        let route = self.group(topic, partition).map(|group| self.groups.view.route(group));
+        matches!(route, Some(Route::Remote(_)))
     }
 
     fn wait_until<'a>(&'a self, condition: WaitCondition<'a>) -> BoxFuture<'a, ()> {
