@@ -117,6 +117,10 @@ impl ReadinessReporter for NodeReadiness {
         // A node with a stalled disk stays ready, because it directs clients to other nodes.
         let stall = problems::stalled_disk(&self.groups.view.live);
         parts.extend(stall.map(|problem| status("disk", Degraded, &problem)));
+        if self.groups.view.gate.rejects_all().is_some() {
+            let sentence = "the node rejects requests until it has a usable access policy";
+            parts.push(status("access", Degraded, &of_node(Reason::PolicyUnknown, sentence)));
+        }
         if self.partitions.is_migrating() {
             let sentence = "the data is from a release before 0.5.0, and is served once all \
                             members run this version";

@@ -29,7 +29,7 @@ Without options it runs the scripts of regressions/.
   --nodes N         gives every seed a cluster of this size
   --aim POINT       adds a crash, a network cut or a disk fault at this coverage point
   --regression NAME runs this script of regressions/ instead of a drawn plan
-  --bug NAME        injects a bug of crates/metadata/src/injected.rs, and stops at the first seed that fails
+  --bug NAME        injects a bug of crates/hooks/src/injected.rs, and stops at the first seed that fails
   --bugs [LIST]     runs the test of each bug in bugs.rs, or of these, until it finds the bug (default: --seeds 1-200)
 with --seed:
   --shrink          drops faults and workloads while the same rule breaks

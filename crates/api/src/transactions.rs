@@ -315,7 +315,10 @@ pub enum TransactionError {
     NotOwner,
     #[error("this node does not coordinate the transactional id: try again")]
     NotCoordinator,
-    #[error("a transaction coordinator is starting, busy or unreachable: try again in a moment")]
+    #[error(
+        "a transaction coordinator is starting, busy or unreachable: try again, and if this persists, \
+         run `duramen cluster health`"
+    )]
     Loading,
     #[error(
         "the node that coordinates a transaction denies access to this node, and its `duramen \

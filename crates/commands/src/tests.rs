@@ -60,6 +60,10 @@ fn the_topic_list_shows_missing_replicas() {
         let row = table.lines().nth(1).unwrap();
         assert_eq!(row.split_whitespace().nth(3), Some(shown), "{table}");
     }
+    let mut groups = TopicDescription { replication_factor: 7, ..topic() };
+    groups.settings.get_or_insert_default().values.insert("internal".into(), "groups".into());
+    let table = topic::as_table(&ListTopicsResponse { topics: vec![groups] });
+    assert!(table.contains("1 (up to 7)"), "{table}");
 }
 
 #[test]

@@ -4,6 +4,7 @@ use super::cluster::start_with;
 use super::kafka::signed_in;
 use super::{Issuer, code};
 use crate::frontends::kafka_groups as kafka;
+use crate::harness::binary::http;
 use duramen::testing::{block_on, until};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_sim::simulate;
@@ -27,6 +28,8 @@ fn without_a_majority_a_node_neither_denies_permission_nor_lists_no_topics() {
         cluster.crash(3);
         let node = cluster.node(1);
         until("its policy is too old", || node.cluster().gate.waits_for().is_some());
+        let (status, text) = http(&node.http_addr().to_string(), "GET", "/readyz?verbose", "");
+        assert!(status == 200 && text.contains("[~] access degraded: policy_unknown"), "{text}");
 
         let mut client = signed_in(&issuer, node, "alice");
         for code in [

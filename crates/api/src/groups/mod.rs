@@ -590,7 +590,10 @@ pub enum GroupError {
     #[error("this node does not coordinate the group: look up the coordinator, and try there")]
     NotCoordinator,
     /// The coordinator is not ready.
-    #[error("the group's coordinator is still starting or busy: try again in a moment")]
+    #[error(
+        "the group's coordinator is starting, is busy, or lacks a majority of its replicas: try again, \
+         and if this persists, run `duramen cluster health`"
+    )]
     Loading,
     /// The client may not use the group, or may consume none of the topics that it subscribes to.
     #[error("{message}")]

@@ -355,13 +355,17 @@ pub(crate) fn as_table(listed: &ListTopicsResponse) -> String {
     align(&rows)
 }
 
-/// Formats the replication factor. If a partition has fewer replicas, their number comes first, as in `1/3`.
+/// Formats the replication factor. If a partition has fewer replicas, their number comes first, as in `1/3`. An
+/// internal topic with the highest factor has as many replicas as the cluster can hold, so none is missing.
 fn replica_count(topic: &TopicDescription) -> String {
     let wanted = topic.replication_factor as usize;
     let counts = topic.partitions.iter().map(|partition| {
         partition.replicas.iter().filter(|replica| replica.state != "joining").count()
     });
+    let is_widest = settings_of(topic).0.contains_key(cluster::INTERNAL)
+        && topic.replication_factor == cluster::REPLICATION_MAX;
     match counts.min() {
+        Some(fewest) if fewest < wanted && is_widest => format!("{fewest} (up to {wanted})"),
         Some(fewest) if fewest < wanted => format!("{fewest}/{wanted}"),
         _ => wanted.to_string(),
     }
