@@ -157,24 +157,19 @@ impl Control {
     }
 
     /// Waits until this node has applied all catalogue changes that were committed before the call. It requests the
-    /// commit position from the controller's leader, and keeps retrying while there is no leader.
+    /// commit position from the controller's leader, and keeps retrying while there is no leader, or while a
+    /// restarted replay has not passed the record at which it halted.
     pub(super) async fn catch_up(self) {
         let group = self.group().await;
         let replica_state =
             || (group.state().0, group.readable().is_ok(), group.published().replica().leader);
         loop {
             let before = replica_state();
-            match self.try_catch_up().await {
-                Ok(()) => {
-                    self.update_image(|_, progress| progress.has_caught_up = true);
-                    break;
-                }
-                Err(ControlError::Unavailable { .. }) => {
-                    let changed = group.wait_until(|| replica_state() != before);
-                    let _ = tokio::time::timeout(RETRY_DELAY_MAX, changed).await;
-                }
-                Err(_) => break,
+            if self.try_catch_up().await.is_ok() {
+                return self.update_image(|_, progress| progress.has_caught_up = true);
             }
+            let changed = group.wait_until(|| replica_state() != before);
+            let _ = tokio::time::timeout(RETRY_DELAY_MAX, changed).await;
         }
     }
 
@@ -241,9 +236,9 @@ impl Control {
         if replay.next() < *self.0.applied.borrow() {
             return;
         }
-        if let Some(catalogue) = catalogue {
-            self.update_image(|image, _| image.set_catalogue(catalogue));
-        }
+        // A replay that began in the middle of the log has applied nothing until it reaches a snapshot.
+        let Some(catalogue) = catalogue else { return };
+        self.update_image(|image, _| image.set_catalogue(catalogue));
         *self.0.halt_reason.lock() = None;
         self.0.applied.send_replace(replay.next());
     }

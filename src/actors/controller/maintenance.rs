@@ -521,6 +521,14 @@ mod tests {
         ClusterMaintenanceTask::new(control, logger)
     }
 
+    #[test]
+    fn records_that_are_skipped_before_a_snapshot_do_not_confirm_the_old_catalogue() {
+        let control = maintenance_of_founder().control;
+        control.publish(&CatalogueLogReplayer::from(Offset(50)), None, Vec::new());
+        assert!(control.wait_for_applied_offset(Offset(2)).now_or_never().is_some());
+        assert!(control.wait_for_applied_offset(Offset(50)).now_or_never().is_none());
+    }
+
     fn elect(control: &Control) {
         let me = ReplicaId::FIRST;
         let members = Arc::new(Membership::lone(me));

@@ -302,8 +302,8 @@ mod tests {
     }
 
     fn draw_topic(id: TopicId, chance: &mut Chance) -> Topic {
-        let setting = [INTERNAL, RESTORING, "plugins"][chance.below(3) as usize];
-        let settings = TopicSettings([(setting.into(), "x".into())].into());
+        let setting = [INTERNAL, RESTORING, "cleanup", "plugins"][chance.below(4) as usize];
+        let settings = TopicSettings([(setting.into(), "compact".into())].into());
         let partitions = (0..=chance.below(3)).map(|_| draw_placement(chance)).collect();
         Topic { id, replication_factor: 3, settings, partitions, resized: None }
     }
@@ -338,6 +338,8 @@ mod tests {
                 }
                 assert!(table.iter().eq(&model) && table_before.iter().eq(&model_before), "{seed}");
                 assert_eq!(table.indexes, TopicTable::from_iter(model.clone()).indexes, "{seed}");
+                let compacted = model.iter().filter(|(_, topic)| topic.settings.asks_compaction());
+                assert!(table.compacted().eq(compacted), "{seed}");
                 let names: BTreeSet<_> = model.keys().chain(model_before.keys()).collect();
                 let changed =
                     names.into_iter().filter(|it| model.get(*it) != model_before.get(*it));
