@@ -21,7 +21,7 @@ pub(super) fn read(
     let mut is_shown = whole;
     for partition in group {
         let settled = partition.published().settled();
-        let transactions = partition.open_transactions();
+        let transactions = partition.transactions_to_report();
         let markers = partition.published().transactions().markers();
         is_shown |= settled.has_transactions;
         stable += partition.stable_offset().0;

@@ -133,6 +133,23 @@ fn each_isolation_sees_its_part_and_the_open_transaction_is_named() {
 }
 
 #[test]
+fn a_quarantined_replica_does_not_report_a_transaction_whose_end_it_would_miss() {
+    let node = TestNode::builder().start();
+    begin(node.log(), 1, "open");
+    let is_reported = || {
+        let (_, metrics) = http(&node.http_addr().to_string(), "GET", "/metrics", "");
+        let mut lines = metrics.lines();
+        lines.any(|line| line.starts_with("duramen_log_transactions_open{") && line.ends_with(" 1"))
+    };
+    assert!(is_reported());
+    let replica = node.path("partitions/log/0");
+    block_on(node.tree().quarantine(&replica, "a test")).unwrap();
+    until("the transaction is not reported", || !is_reported());
+    block_on(node.tree().release(&replica)).unwrap();
+    until("the transaction is reported again", is_reported);
+}
+
+#[test]
 fn a_power_cut_takes_nothing_of_a_transaction_at_the_weakest_durability() {
     let builder = TestNode::builder().sim_disk(&SimDisk::new());
     let mut node = builder.settings(|all| all.log.durability = <_>::read("os").unwrap()).start();

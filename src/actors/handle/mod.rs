@@ -361,7 +361,7 @@ impl PartitionHandle {
             key_index: published.table().map(|table| table.status()),
             tiering: self.tiering(),
             future_timestamp: self.future_timestamp(),
-            oldest_transaction: self.list_open().first().copied(),
+            oldest_transaction: self.transactions_to_report().first().copied(),
             in_flight_bytes: raft.in_flight_bytes(),
             in_flight_bytes_max: raft.admission().bytes_max,
         }
