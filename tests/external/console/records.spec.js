@@ -14,6 +14,7 @@ test.describe.configure({ mode: "default" });
 test.use({ ignoreHTTPSErrors: true });
 
 const FETCH = "**/duramen.v1.Log/FetchOnce";
+const DESCRIBE = "**/duramen.v1.Log/Describe";
 
 /** @type {<T>(length: number, item: (at: number) => T) => T[]} */
 const list = (length, item) => Array.from({ length }, (_, at) => item(at));
@@ -336,6 +337,15 @@ test("a quarantined replica at the console's node hides no records", async ({ pa
     await page.unroute(FETCH);
     await press("Search");
     await expect(values(page)).toHaveText(["newest", "new"]);
+
+    await page.goto(`${cluster.urls[0]}#/topic?topic=frozen`);
+    await expect(page.locator("[data-title=Followers]")).toContainText("n1: quarantined");
+    await page.route(DESCRIBE, (route) =>
+      route.request().headers()["duramen-node"] ? route.abort() : route.continue(),
+    );
+    await expect(page.locator("[data-title=End]")).toHaveText("at least 1");
+    await page.goto(`${cluster.urls[0]}#/topics?filter=frozen`);
+    await expect(page.locator("[data-title=Offsets]")).toHaveText("–");
   } finally {
     cluster.run("actor release frozen/0");
   }

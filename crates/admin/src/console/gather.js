@@ -61,7 +61,20 @@ export async function findTopic(name) {
 }
 
 /** A replica that is not running still reports its last role. @param {Partition} [it] */
-const leads = (it) => it?.role === "leader" && it.state === "serving";
+export const leads = (it) => it?.role === "leader" && it.state === "serving";
+
+/**
+ * Whether a replica's offsets and size are those of its partition. A follower can be arbitrarily far behind.
+ * @type {(placed: MetadataTopic["partitions"][number], state?: Partition) => boolean}
+ */
+export const isCurrent = ({ replicas }, state) => leads(state) || (!!state && replicas.length === 1);
+
+/**
+ * Returns the problem that keeps a node's replica of a partition from working, if there is one.
+ * @type {(status: ClusterStatus, node: number, partition: string) => ClusterStatus["node_problems"][number] | undefined}
+ */
+export const replicaProblem = ({ node_problems }, node, partition) =>
+  node_problems.find((one) => one.node === node && (one.all_replicas || one.replicas.includes(partition)));
 
 /**
  * Fetches the state of each partition from its leader, or else from this node's replica, which may be behind. Unavailable
@@ -76,12 +89,12 @@ export async function partitionsOf({ name, partitions }) {
   const leaders = new Set(partitions.filter(({ partition }) => !leads(found.get(partition))).map((it) => it.leader));
   for (const state of (await Promise.all([...leaders].filter(Boolean).map(describe))).flat())
     if (!found.has(state.id) || leads(state)) found.set(state.id, state);
+  const isComplete = partitions.every((placed) => isCurrent(placed, found.get(placed.partition)));
   /**
-   * Sums a value over the partitions. The sum is unknown unless all partitions are known.
+   * Sums a value over the partitions. The sum is unknown unless the states of all partitions are current.
    * @param {(state: Partition) => number} of
    */
-  const total = (of) =>
-    found.size < partitions.length ? undefined : [...found.values()].reduce((sum, state) => sum + of(state), 0);
+  const total = (of) => (isComplete ? [...found.values()].reduce((sum, state) => sum + of(state), 0) : undefined);
   const records = total((state) => state.high_watermark - state.start_offset);
   const [end, size] = [total((state) => state.high_watermark), total((state) => state.size_bytes)];
   return { found, local, records, end, size };

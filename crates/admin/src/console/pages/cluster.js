@@ -9,7 +9,7 @@ import { bar } from "../charts.js";
 import { h } from "../dom.js";
 import { lostNodes } from "../explain.js";
 import { bytes, count, millis, plural } from "../format.js";
-import { isHidden, isInternal, nodeName, nodesUp } from "../gather.js";
+import { isHidden, isInternal, nodeName, nodesUp, replicaProblem } from "../gather.js";
 import { allUsage } from "../members.js";
 import { param } from "../route.js";
 import {
@@ -81,13 +81,11 @@ function nodeCard(status, node, usage) {
 /** @typedef {PartitionPlacement & {name: string}} Row */
 
 /** @type {(status: ClusterStatus, row: Row, node: NodeStatus) => Child} */
-function role({ node_problems }, { name, partition, leader, replicas }, { id, presence }) {
+function role(status, { name, partition, leader, replicas }, { id, presence }) {
   const replica = replicas.find(({ node }) => node === id);
   if (!replica) return false;
   if (["suspect", "dead", "left"].includes(presence)) return badge("away", "bad");
-  const problem = node_problems.find(
-    (one) => one.node === id && (one.all_replicas || one.replicas.includes(`${name}/${partition}`)),
-  );
+  const problem = replicaProblem(status, id, `${name}/${partition}`);
   if (problem) return [leader === id && [badge("leader", "accent"), " "], badge(problem.cause, "bad")];
   if (leader === id) return badge("leader", "accent");
   return replica.state === "member" ? muted("follower") : badge(replica.state);

@@ -1,6 +1,6 @@
 // The partitions, groups and settings of a topic.
 
-/** @import {MetadataResponse, MetadataTopic, NodeStatus, Partition} from "duramen" */
+/** @import {ClusterStatus, MetadataResponse, MetadataTopic, Partition} from "duramen" */
 /** @import {Child} from "../dom.js" */
 /** @import {Page} from "../route.js" */
 
@@ -9,7 +9,7 @@ import { bar, chart, rate, sample } from "../charts.js";
 import { h } from "../dom.js";
 import { explanation, troubles } from "../explain.js";
 import { bytes, count, exactTime, perSecond, plural, sum } from "../format.js";
-import { findTopic, lagByTopic, nodeName, partitionsOf, stateOf } from "../gather.js";
+import { findTopic, isCurrent, lagByTopic, leads, nodeName, partitionsOf, replicaProblem, stateOf } from "../gather.js";
 import { lacks } from "../permissions.js";
 import { produce } from "../produce.js";
 import { href, pageName, param } from "../route.js";
@@ -64,18 +64,24 @@ export function topicHeading(topic, stored) {
 }
 
 /**
- * @type {(cluster: MetadataResponse, topic: MetadataTopic, found: Map<number, Partition>, nodes?: NodeStatus[]) => Node}
+ * @type {(cluster: MetadataResponse, topic: MetadataTopic, found: Map<number, Partition>,
+ *   status?: ClusterStatus) => Node}
  */
-function partitions(cluster, topic, found, nodes) {
+function partitions(cluster, topic, found, status) {
   const { rows, pager } = paged(
-    topic.partitions.map((placed) => ({ ...placed, is: found.get(placed.partition) })),
+    topic.partitions.map((placed) => {
+      const is = found.get(placed.partition);
+      return { ...placed, is, current: isCurrent(placed, is) ? is : undefined };
+    }),
     ROWS,
   );
   const size = sum([...found.values()], (state) => state.size_bytes);
-  /** @type {(id: number, state?: Partition) => Node} */
-  const follower = (id, state) => {
-    const presence = nodes?.find((node) => node.id === id)?.presence;
+  /** @type {(id: number, partition: number, state?: Partition) => Node} */
+  const follower = (id, partition, state) => {
+    const presence = status?.nodes.find((node) => node.id === id)?.presence;
     if (presence && presence !== "alive") return badge(`${nodeName(cluster, id)}: away`, "warn");
+    const problem = status && replicaProblem(status, id, `${topic.name}/${partition}`);
+    if (problem) return badge(`${nodeName(cluster, id)}: ${problem.cause}`, "warn");
     const lag = state?.replicas.find(({ node }) => node === id)?.lag;
     return badge(
       nodeName(cluster, id) + (lag ? `: ${count(lag)} Raft ${lag === 1 ? "entry" : "entries"} behind` : ""),
@@ -86,17 +92,17 @@ function partitions(cluster, topic, found, nodes) {
     Partition: ({ partition }) => link(`${topic.name}/${partition}`, "records", { topic: topic.name, partition }),
     State: ({ is }) => (is ? [badge(stateOf(is)), prose(withCode(is.reason))] : "–"),
     Leader: ({ leader, is }) =>
-      leader
-        ? [nodeName(cluster, leader), " ", is?.role !== "leader" && badge("unconfirmed", "warn")]
-        : badge("no_leader"),
-    Followers: ({ replicas, leader, is }) =>
-      replicas.length > 1 ? replicas.filter((id) => id !== leader).map((id) => [follower(id, is), " "]) : "–",
+      leader ? [nodeName(cluster, leader), " ", is && !leads(is) && badge("unconfirmed", "warn")] : badge("no_leader"),
+    Followers: ({ replicas, leader, partition, current }) =>
+      replicas.length > 1
+        ? replicas.filter((id) => id !== leader).map((id) => [follower(id, partition, current), " "])
+        : "–",
     "#Term": ({ term }) => count(term || undefined),
-    "#Start": ({ is }) => count(is?.start_offset),
-    "#End": ({ is }) => count(is?.high_watermark),
-    "#Size": ({ is }) => bar(is?.size_bytes, size, bytes),
+    "#Start": ({ current }) => count(current?.start_offset),
+    "#End": ({ is, current }) => [is && !current && "at least ", count(is?.high_watermark)],
+    "#Size": ({ current }) => bar(current?.size_bytes, size, bytes),
   });
-  return card("", list, pager, !nodes && footnote("Followers are listed whether or not their nodes are running."));
+  return card("", list, pager, !status && footnote("Followers are listed whether or not their nodes are running."));
 }
 
 /** Renders the compaction status of each partition's leader. @type {(name: string, found: Partition[]) => Child} */
@@ -157,7 +163,7 @@ export function topic() {
         chart("Offsets", kept, count),
         chart("Size", sizes, bytes),
       ),
-      partitions(cluster, topic, found, status?.nodes),
+      partitions(cluster, topic, found, status ?? undefined),
       compaction(name, [...found.values()]),
       (readers.length + missing.length > 0 || lacks("admin")) &&
         card(

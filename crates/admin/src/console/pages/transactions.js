@@ -76,6 +76,8 @@ export const transactions = () => async () => {
       oldestFirst.filter((one) => passes(`${one.id} ${clientOf(one)} ${one.owner}`)),
       ROWS,
     );
+    const scope = lacks("admin") ? " among those that you may see" : "";
+    const none = empty(`${param("all") ? "No transactional id yet" : "No transaction is unfinished"}${scope}.`);
     const list = table(
       "Transactions",
       rows,
@@ -88,7 +90,7 @@ export const transactions = () => async () => {
         Client: (one) => prose(clientOf(one)),
         Actions: actions,
       },
-      { key: ({ id }) => id, none: empty(param("all") ? "No transactional id yet." : "No transaction is unfinished.") },
+      { key: ({ id }) => id, none },
     );
     return [
       heading(
