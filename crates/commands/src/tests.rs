@@ -61,6 +61,7 @@ fn the_topic_list_shows_missing_replicas() {
         assert_eq!(row.split_whitespace().nth(3), Some(shown), "{table}");
     }
     let mut groups = TopicDescription { replication_factor: 7, ..topic() };
+    groups.partitions.truncate(1);
     groups.settings.get_or_insert_default().values.insert("internal".into(), "groups".into());
     let table = topic::as_table(&ListTopicsResponse { topics: vec![groups] });
     assert!(table.contains("1 (up to 7)"), "{table}");

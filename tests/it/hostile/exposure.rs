@@ -178,8 +178,9 @@ fn unauthenticated_clients_change_nothing_on_any_port() {
     until("the node is healthy", || guarded.run(&node.rpc, &["cluster", "health"]).0);
     let data_dir = guarded.data_dir();
     until("the node has written all files of its start", || {
-        let files = ["BALLAST", "ACCESS", "members.json", "ports.json", "controller/checkpoint"];
+        let files = ["ACCESS", "members.json", "ports.json", "controller/checkpoint"];
         files.iter().all(|file| data_dir.join(file).exists())
+            && fs::metadata(data_dir.join("BALLAST")).is_ok_and(|ballast| ballast.len() == 8 << 20)
     });
     let before = (listing(&data_dir), state());
     let gossip = format!("127.0.0.1:{}", guarded.gossip);
