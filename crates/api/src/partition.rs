@@ -469,6 +469,12 @@ pub struct PartitionStatus {
 }
 
 impl PartitionStatus {
+    /// Returns whether the replica runs and knows a leader. Otherwise its offsets and transactions are those of some
+    /// earlier time, and must not be reported as the partition's.
+    pub fn follows_log(&self) -> bool {
+        self.state == PartitionState::Serving && self.leader.is_some()
+    }
+
     /// Returns the number of records by which a mirrored partition lags behind its source.
     pub fn lag(&self) -> Option<u64> {
         self.source_end.map(|end| end.0.saturating_sub(self.high_watermark.0))

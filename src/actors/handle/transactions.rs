@@ -4,7 +4,7 @@ use super::check::{check_request, invalid};
 use super::{PartitionHandle, RETRY_AFTER};
 use crate::raft::{BatchTransactionInfo, ListProducers, ProposalBody};
 use bytes::Bytes;
-use duramen_api::partition::{PartitionApi, PartitionState, PendingAck, ProduceError, ReadError};
+use duramen_api::partition::{PartitionApi, PendingAck, ProduceError, ReadError};
 use duramen_api::producers::{Marker, OpenTransaction, ProducerState};
 use duramen_log::batch::validate_transactional;
 use tokio::sync::oneshot;
@@ -56,10 +56,7 @@ impl PartitionHandle {
     /// reports none, because it would not learn that they have ended.
     pub fn transactions_to_report(&self) -> Vec<OpenTransaction> {
         let mut open = self.list_open();
-        let is_frozen = || {
-            self.state().0 != PartitionState::Serving || self.published().replica().leader.is_none()
-        };
-        if !open.is_empty() && is_frozen() {
+        if !open.is_empty() && !self.describe().follows_log() {
             open.clear();
         }
         open

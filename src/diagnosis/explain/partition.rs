@@ -53,12 +53,13 @@ pub(super) fn partition_at(
         facts.now,
     );
     let group = group.map(|problem| explain_group_problem(partition_facts, problem, facts));
+    // A replica that is down keeps its last view of the Raft group, which says nothing about the present.
+    let is_running = down.is_none();
     let problems = [
-        // While this replica is down, report its own state instead of the Raft group's problem.
-        if down.is_none() { group } else { None },
+        group.filter(|_| is_running),
         supervisor_status.and_then(|supervisor_status| handlers(supervisor_status, facts)),
         disk(partition_facts, facts),
-        slow_replica(partition_facts, facts),
+        slow_replica(partition_facts, facts).filter(|_| is_running),
         plugins(partition_facts),
         service(partition_facts, facts),
         overload(partition_facts, facts),
@@ -73,7 +74,7 @@ pub(super) fn partition_at(
         found.extend(explain_recent_slowness(partition_facts, facts));
     }
     found.extend(readers_stuck(partition_facts, facts));
-    if found.iter().all(|other| other.reason != Reason::NoMajority) {
+    if is_running && found.iter().all(|other| other.reason != Reason::NoMajority) {
         found.extend(spare_replicas(partition_facts, facts));
     }
     let mut transaction = super::transactions::explain_open_transaction(partition_facts, facts);

@@ -215,3 +215,22 @@ fn an_offsets_partition_without_a_leader_hides_no_other_group() {
         assert_eq!((listed.groups.len(), listed.missing.len()), (1, 1));
     });
 }
+
+#[test]
+fn a_replica_that_is_out_of_service_gives_no_lag() {
+    simulate(|| {
+        let cluster = Cluster::start(3);
+        let start = PartitionPosition { topic: "log".into(), partition: 0, offset: Some(0) };
+        let client = block_on(client_of(&[cluster.node(1).rpc_addr().to_string()]));
+        let commit = client.ask_group(PATIENCE, async |groups| {
+            groups.commit("billing", vec![start.clone()]).await
+        });
+        block_on(commit).unwrap();
+        let lag = || block_on(described(&client)).partitions[0].lag;
+        cluster.until("the lag is known", |_| lag() == Some(0));
+        for (_, node) in cluster.nodes() {
+            block_on(node.tree().quarantine(&node.path("partitions/log/0"), "a test")).unwrap();
+        }
+        cluster.until("the lag is unknown", |_| lag().is_none());
+    });
+}

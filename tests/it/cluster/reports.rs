@@ -22,6 +22,23 @@ fn readyz(node: &TestNode) -> (u16, String) {
     http(&node.http_addr().to_string(), "GET", "/readyz?verbose", "")
 }
 
+#[test]
+fn a_quarantined_leader_does_not_report_its_last_view_as_the_present() {
+    let mut cluster = Cluster::start(3);
+    cluster.until_settled();
+    let former = cluster.leader_of("log", 0);
+    let replica = cluster.node(former).path("partitions/log/0");
+    block_on(cluster.node(former).tree().quarantine(&replica, "a test")).unwrap();
+    append(&cluster, "unknown to the former leader");
+    cluster.crash(cluster.leader_of("log", 0));
+    let node = cluster.node(former);
+    let group = cluster.group("log", 0);
+    node.until("it knows no leader", |node| node.cluster().leader(group).node.is_none());
+    let explanation = explained(node, "log/0").to_string();
+    assert!(explanation.contains("quarantined"), "{explanation}");
+    assert!(!explanation.contains("the others continue"), "{explanation}");
+}
+
 /// Goal: no command says that all is well while producers time out.
 /// Method: two of three nodes are killed; then one comes back.
 #[test]

@@ -289,12 +289,14 @@ fn tiering(status: TieringStatus) -> pb::Tiering {
 fn with_transactions(described: pb::Partition, replica: &Partition) -> pb::Partition {
     let stable_offset = Some(replica.stable_offset().0.min(described.high_watermark));
     let oldest_transaction =
-        replica.open_transactions().first().map(|open| pb::OldestTransaction {
-            producer_id: open.producer_id,
-            producer_epoch: open.epoch.into(),
-            first_offset: open.first_offset.0,
-            since_ms: open.since.0,
-        });
+        replica.open_transactions().first().filter(|_| replica.describe().follows_log()).map(
+            |open| pb::OldestTransaction {
+                producer_id: open.producer_id,
+                producer_epoch: open.epoch.into(),
+                first_offset: open.first_offset.0,
+                since_ms: open.since.0,
+            },
+        );
     pb::Partition { stable_offset, oldest_transaction, ..described }
 }
 

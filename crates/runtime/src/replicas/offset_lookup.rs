@@ -180,9 +180,10 @@ impl EndOffsetsApi for PartitionOffsetLookup {
                 if extents[position].is_some() {
                     continue;
                 }
-                // Start with the local follower's offsets as a fallback, in case the leader cannot be queried. They may
-                // be slightly stale.
-                extents[position] = node.extent_here(&at);
+                // Start with the local follower's offsets as a fallback, in case the leader cannot be queried. They are
+                // only slightly stale, as long as it follows a leader.
+                let follows = node.replica(&at).is_some_and(|it| it.describe().follows_log());
+                extents[position] = node.extent_here(&at).filter(|_| follows);
                 let leader = node.topics.leader(at.topic.as_str(), at.partition);
                 if let Some(leader) = leader.filter(|known| Some(known.node) != node.control.node())
                 {
