@@ -63,7 +63,8 @@ export function omissions({ readers, missing, stalled, undecoded, dropped, error
     unconfirmed.length > 0 &&
       `The newest records may be missing, because the leader of ${namesOf(unconfirmed)} did not respond.`,
     leftOut(
-      ({ logEnd, stableEnd }) => logEnd - stableEnd,
+      // A replica that may be behind may not know that a transaction has ended.
+      ({ logEnd, stableEnd, leader, isFromFollower }) => (leader && !isFromFollower ? logEnd - stableEnd : 0),
       (offsets) => [
         `An open transaction holds back ${offsets}. A search stops at its first record until it ends. `,
         link("Show transactions", "transactions"),

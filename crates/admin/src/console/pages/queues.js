@@ -6,6 +6,7 @@
 import { call } from "../api.js";
 import { sample, spark } from "../charts.js";
 import { count, millis, plural } from "../format.js";
+import { lacks } from "../permissions.js";
 import { param } from "../route.js";
 import { badge, card, empty, filterBox, heading, link, paged, passes, problem, table } from "../widgets.js";
 import { peek } from "./queue.js";
@@ -66,7 +67,11 @@ export const queues = () => async () => {
   const { namespaces } = await call("Queue/ListNamespaces");
   const cards = await Promise.all(paged(namespaces, NAMESPACES).rows.map(namespaceCard));
   return () => [
-    heading("Queues", plural(namespaces.length, "namespace"), filterBox("Filter queues")),
+    heading(
+      "Queues",
+      [plural(namespaces.length, "namespace"), lacks("describe") && " that you may see"],
+      filterBox("Filter queues"),
+    ),
     cards.length
       ? cards.map((view) => view())
       : card("", empty("No namespace yet.", "duramen queue namespace create mail")),

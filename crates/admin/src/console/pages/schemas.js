@@ -8,6 +8,7 @@ import { diff } from "../diff.js";
 import { h } from "../dom.js";
 import { plural } from "../format.js";
 import { indented } from "../payload.js";
+import { lacks } from "../permissions.js";
 import { param, setParams } from "../route.js";
 import { card, choice, code, empty, facts, filterBox, heading, link, paged, passes, table } from "../widgets.js";
 
@@ -45,7 +46,11 @@ export const schemas = () => async () => {
       { none: empty("No schema is registered.", "duramen schema add orders-value order.avsc") },
     );
     return [
-      heading("Schemas", plural(subjects.length, "subject"), filterBox("Filter subjects")),
+      heading(
+        "Schemas",
+        [plural(subjects.length, "subject"), lacks("describe") && " that you may see"],
+        filterBox("Filter subjects"),
+      ),
       card("", list, pager),
     ];
   };

@@ -38,7 +38,7 @@ async function rowOf(topic, mayDescribe) {
     : { found: new Map(), local: [] };
   const faulty = [...found.values()].map(stateOf).find((state) => state !== "serving");
   const isLed = topic.partitions.every(({ leader }) => leader);
-  const state = faulty ?? (!isLed ? "no_leader" : !mayDescribe ? "" : end === undefined ? "unknown" : "serving");
+  const state = !isLed ? "no_leader" : (faulty ?? (!mayDescribe ? "" : end === undefined ? "unknown" : "serving"));
   const localFault = local.map((replica) => replica.state).find((own) => own !== "serving" && own !== state);
   return { ...topic, records, size, state, localFault, rates: rate(sample(`end ${topic.id}`, end)) };
 }
