@@ -199,6 +199,10 @@ impl DataDir {
     /// just created or renamed. The check attempts such a sync, so it blocks briefly.
     #[allow(clippy::disallowed_methods, reason = "this module owns the data directory")]
     pub fn keeps_names(&self) -> bool {
+        // This sync would make up for the ones that the bug leaves out.
+        if is_injected(InjectedBug::DirectoryNotSynced) {
+            return true;
+        }
         let synced =
             File::open(&self.path).and_then(|directory| duramen_model::sync_all(&directory));
         !synced.is_err_and(|error| offers_no_directory_sync(&error))
