@@ -341,7 +341,7 @@ fn a_registered_service_is_found_until_its_time_ends() {
 }
 
 #[test]
-fn a_node_without_a_replica_of_the_registrations_resolves_services() {
+fn a_node_without_a_working_replica_of_the_registrations_resolves_services() {
     duramen_sim::simulate(|| {
         let pki = Pki::new();
         let root = options(&pki.client("root"));
@@ -349,17 +349,17 @@ fn a_node_without_a_replica_of_the_registrations_resolves_services() {
             settings.dns.addr = Some((settings.gossip.addr.ip(), 8600).into());
             settings.tls.dir = Some(pki.node(settings.node.name.as_ref().unwrap()));
         });
-        let register = async |address: SocketAddr| {
+        let register = async |address: SocketAddr, name: &str| {
             let client =
                 duramen_client::Client::connect(&address.to_string(), root.clone()).await?;
-            let (name, address) = ("web".into(), "10.0.0.7:80".into());
+            let (name, address) = (name.into(), "10.0.0.7:80".into());
             client
                 .admin()
                 .register_service(pb::RegisterServiceRequest { name, address, ttl_ms: 3_600_000 })
                 .await
         };
         until("it is registered", || {
-            cluster.nodes().any(|(_, node)| block_on(register(node.rpc_addr())).is_ok())
+            cluster.nodes().any(|(_, node)| block_on(register(node.rpc_addr(), "web")).is_ok())
         });
         for (_, node) in cluster.nodes() {
             let client = Client(node.settings().dns.addr.unwrap());
@@ -369,6 +369,14 @@ fn a_node_without_a_replica_of_the_registrations_resolves_services() {
             let absent = client.ask("none.service.duramen.", RecordType::A);
             assert_eq!(absent.metadata.response_code, ResponseCode::NXDomain);
         }
+
+        let node = cluster.node(cluster.leader_of("_services", 0));
+        block_on(node.tree().quarantine(&node.path("partitions/_services/0"), "a test")).unwrap();
+        until("another is registered", || {
+            cluster.nodes().any(|(_, node)| block_on(register(node.rpc_addr(), "db")).is_ok())
+        });
+        let client = Client(node.settings().dns.addr.unwrap());
+        until("it is found", || client.data("db.service.duramen.", RecordType::A) == ["10.0.0.7"]);
     });
 }
 

@@ -9,6 +9,7 @@ use duramen_api::directory::{
     DIRECTORY_TOPIC, DirectoryApi, DirectoryResult, RegisteredServiceAddress,
     ServiceDirectoryError, ServiceDiscoveryRequest,
 };
+use duramen_api::partition::PartitionState;
 use duramen_api::topics::TopicsApi;
 use duramen_cluster::peers::router::{Attempt, Route, at_leader};
 use duramen_model::{Clock, GroupId, TopicId, TopicName};
@@ -132,6 +133,13 @@ impl DirectoryApi for ServiceDirectoryHandle {
         // The first registration creates the internal topic, so there are no registrations if it does not exist.
         let Some(topic) = self.topic() else { return Some(Vec::new()) };
         self.hosts.get(topic, PARTITION)?;
+        // A replica that is out of service misses all changes, so its copy is used only while no other node leads.
+        let replica = self.topics.partitions.get(DIRECTORY_TOPIC, PARTITION);
+        if replica.is_some_and(|it| it.state().0 != PartitionState::Serving)
+            && self.topics.is_led_elsewhere(DIRECTORY_TOPIC, PARTITION)
+        {
+            return None;
+        }
         Some(self.registrations.find(service, self.clock.wall()))
     }
 

@@ -5,14 +5,15 @@
 import { call, observe, optional } from "../api.js";
 import { bar } from "../charts.js";
 import { millis, percent } from "../format.js";
-import { badge, card, code, empty, filterBox, heading, paged, passes, table } from "../widgets.js";
+import { badge, card, code, empty, filterBox, footnote, heading, paged, passes, table } from "../widgets.js";
 
 const ROWS = 100;
 
 /** @type {Page} */
 export const services = () => async () => {
+  const listed = await optional(call("Admin/ListServices"));
   /** @type {{services: {name: string, address: string, ends_in_ms: number}[]}} */
-  const { services } = await observe("services");
+  const { services } = listed ?? (await observe("services"));
   const dns = await optional(call("Observe/ListDnsFaults"));
   return () => {
     const { rows, pager } = paged(
@@ -38,7 +39,7 @@ export const services = () => async () => {
           : "This node answers DNS queries only if started with --dns-addr",
         filterBox("Filter services"),
       ),
-      card("", list, pager),
+      card("", list, pager, !listed && footnote("This is the copy at this node, which may be behind or empty.")),
       !!dns?.faults.length &&
         card(
           "DNS faults",
