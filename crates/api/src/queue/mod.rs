@@ -452,7 +452,10 @@ pub enum QueueError {
     )]
     DiskFull,
     /// The queue shard's leader is starting, has just changed, or is overloaded.
-    #[error("the shard's leader is busy, or another node is about to lead: try again in a moment")]
+    #[error(
+        "the shard has no leader now, or its leader is busy: try again, and if this persists, run \
+         `duramen cluster health`"
+    )]
     Busy,
     /// The shard's leader stepped down while an enqueue was in progress.
     #[error(
