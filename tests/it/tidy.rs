@@ -491,3 +491,20 @@ fn suite_has_test(sources: &[Source], suite: &str, name: &str) -> bool {
         _ => panic!("unknown suite {suite}"),
     }
 }
+
+#[test]
+fn the_http_port_offers_every_method_that_the_console_calls() {
+    let offered = fs::read_to_string(root().join("crates/frontends/src/grpc/web.rs")).unwrap();
+    let call = regex::Regex::new(r#"\b(?:call|stream)\(\s*("\w+/\w+")"#).unwrap();
+    let mut count = 0;
+    for folder in ["crates/admin/src/console", "crates/admin/src/console/pages"] {
+        let files = fs::read_dir(root().join(folder)).unwrap().map(|entry| entry.unwrap().path());
+        for file in files.filter(|file| file.extension().is_some_and(|it| it == "js")) {
+            for found in call.captures_iter(&fs::read_to_string(&file).unwrap()) {
+                assert!(offered.contains(&found[1]), "{file:?} calls {}", &found[1]);
+                count += 1;
+            }
+        }
+    }
+    assert!(count > 30, "only {count} calls were found");
+}

@@ -351,6 +351,21 @@ test("a quarantined replica at the console's node hides no records", async ({ pa
   }
 });
 
+test("a quarantined replica at the console's node hides no service", async ({ page, cluster }) => {
+  cluster.run("service register old 10.0.0.7:80 --ttl 1h");
+  cluster.untilHealthy();
+  cluster.run("topic transfer _services/0 --to n2");
+  cluster.run("actor quarantine _services/0");
+  try {
+    cluster.run("service register new 10.0.0.8:80 --ttl 1h");
+    await cluster.open(page, "services", cluster.token("root"));
+    await expect(page.locator("[data-title=Service]")).toHaveText(["new", "old"]);
+    await expect(page.locator("main")).not.toContainText("may be behind");
+  } finally {
+    cluster.run("actor release _services/0");
+  }
+});
+
 test("Back returns to the previous search, and a missing partition is named", async ({ page, cluster }) => {
   const { press, type, sees } = user(page);
   cluster.create("back");

@@ -231,7 +231,7 @@ impl ClusterView {
         {
             return Some(
                 "if the missing nodes' disks are gone for good, `duramen cluster recover --lost \
-                 NODES` brings their partitions back",
+                 NODES --dry-run` shows what a recovery would bring back, and what it would lose",
             );
         }
         let recoveries = &catalogue.recoveries;
