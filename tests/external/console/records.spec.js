@@ -351,16 +351,15 @@ test("a quarantined replica at the console's node hides no records", async ({ pa
   }
 });
 
-test("a quarantined replica at the console's node hides no service", async ({ page, cluster }) => {
+test("the list of services says when its replica is quarantined", async ({ page, cluster }) => {
   cluster.run("service register old 10.0.0.7:80 --ttl 1h");
   cluster.untilHealthy();
-  cluster.run("topic transfer _services/0 --to n2");
+  await cluster.open(page, "services", cluster.token("root"));
+  await expect(page.locator("[data-title=Service]")).toHaveText(["old"]);
+  await expect(page.locator("main .notice")).toHaveCount(0);
   cluster.run("actor quarantine _services/0");
   try {
-    cluster.run("service register new 10.0.0.8:80 --ttl 1h");
-    await cluster.open(page, "services", cluster.token("root"));
-    await expect(page.locator("[data-title=Service]")).toHaveText(["new", "old"]);
-    await expect(page.locator("main")).not.toContainText("may be behind");
+    await user(page).sees(/This list may be out of date.*quarantined/);
   } finally {
     cluster.run("actor release _services/0");
   }

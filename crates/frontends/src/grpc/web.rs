@@ -39,7 +39,6 @@ const WEB_METHODS: &[&str] = &[
     "Admin/SetQuota",
     "Admin/DeleteQuota",
     "Admin/ListQuotas",
-    "Admin/ListServices",
     "Placement/ListMoves",
     "Groups/ListGroups",
     "Groups/DescribeGroup",

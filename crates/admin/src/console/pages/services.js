@@ -4,16 +4,18 @@
 
 import { call, observe, optional } from "../api.js";
 import { bar } from "../charts.js";
+import { troubles } from "../explain.js";
 import { millis, percent } from "../format.js";
-import { badge, card, code, empty, filterBox, footnote, heading, paged, passes, table } from "../widgets.js";
+import { badge, card, code, empty, filterBox, footnote, heading, paged, passes, table, warnings } from "../widgets.js";
 
 const ROWS = 100;
 
 /** @type {Page} */
 export const services = () => async () => {
-  const listed = await optional(call("Admin/ListServices"));
   /** @type {{services: {name: string, address: string, ends_in_ms: number}[]}} */
-  const { services } = listed ?? (await observe("services"));
+  const { services } = await observe("services");
+  const explained = await optional(call("Observe/Explain"));
+  const faults = troubles(explained).filter(({ subject }) => subject.startsWith("node/partitions/_services/"));
   const dns = await optional(call("Observe/ListDnsFaults"));
   return () => {
     const { rows, pager } = paged(
@@ -39,7 +41,13 @@ export const services = () => async () => {
           : "This node answers DNS queries only if started with --dns-addr",
         filterBox("Filter services"),
       ),
-      card("", list, pager, !listed && footnote("This is the copy at this node, which may be behind or empty.")),
+      warnings(faults.map(({ sentence }) => `This list may be out of date, because of its replica here: ${sentence}`)),
+      card(
+        "",
+        list,
+        pager,
+        footnote("This is the copy at this node. Run duramen service list for the cluster's list."),
+      ),
       !!dns?.faults.length &&
         card(
           "DNS faults",
