@@ -7,7 +7,7 @@ import argparse
 import sys
 from collections.abc import Callable, Iterator
 
-from . import cores, disk, distance, messages
+from . import cores, disk, distance, messages, topics
 from .figure import Figure
 from .harness import Programs
 
@@ -20,6 +20,7 @@ ROWS: dict[str, Callable[[Programs], Iterator[Figure]]] = {
     "messages": messages.per_record,
     "cores": cores.busiest_thread,
     "writes": distance.writes,
+    "topics": topics.creation,
 }
 
 
