@@ -352,7 +352,8 @@ fn a_node_without_a_working_replica_of_the_registrations_resolves_services() {
         let register = async |address: SocketAddr, name: &str| {
             let client =
                 duramen_client::Client::connect(&address.to_string(), root.clone()).await?;
-            let (name, address) = (name.into(), "10.0.0.7:80".into());
+            let name = name.into();
+            let address = "10.0.0.7:80".into();
             client
                 .admin()
                 .register_service(pb::RegisterServiceRequest { name, address, ttl_ms: 3_600_000 })

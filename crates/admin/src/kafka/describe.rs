@@ -301,8 +301,11 @@ pub async fn incremental_alter_configs(
             };
             Some((&*config.name, edit))
         });
-        let (kind, name) = (resource.resource_type, &*resource.resource_name);
-        ResourceChange { kind, name, edits: edits.collect() }
+        ResourceChange {
+            kind: resource.resource_type,
+            name: &resource.resource_name,
+            edits: edits.collect(),
+        }
     });
     let outcomes = alter_all(session, changes.collect(), false, request.validate_only).await;
     let responses = request.resources.iter().zip(outcomes).map(|(resource, altered)| {
@@ -324,8 +327,11 @@ pub async fn alter_configs(
     let changes = request.resources.iter().map(|resource| {
         let edits =
             resource.configs.iter().map(|c| (&*c.name, ConfigEdit::Set(c.value.as_deref())));
-        let (kind, name) = (resource.resource_type, &*resource.resource_name);
-        ResourceChange { kind, name, edits: Some(edits.collect()) }
+        ResourceChange {
+            kind: resource.resource_type,
+            name: &resource.resource_name,
+            edits: Some(edits.collect()),
+        }
     });
     let outcomes = alter_all(session, changes.collect(), true, request.validate_only).await;
     let responses = request.resources.iter().zip(outcomes).map(|(resource, altered)| {
