@@ -63,7 +63,8 @@ fn log() -> Vec<Said> {
     let by_batch = produce(batch(), Vec::new());
     let topic = HOSTILE.to_owned();
     let describe = pb::DescribeRequest { topic: topic.clone() }.encode_to_vec();
-    let metadata = pb::MetadataRequest { topics: vec![topic], probe: false }.encode_to_vec();
+    let metadata =
+        pb::MetadataRequest { topics: vec![topic], ..Default::default() }.encode_to_vec();
     vec![
         ("/duramen.v1.Log/Produce", by_batch.clone()),
         ("/duramen.v1.Log/Produce", produce(Vec::new(), vec![record.clone(), record.clone()])),

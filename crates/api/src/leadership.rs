@@ -350,7 +350,9 @@ mod tests {
     #[test]
     fn a_cursor_sees_each_gained_leadership_once_and_none_that_has_ended() {
         let table = Leadership::default();
-        let (log, controller, me) = (GroupId::LOG, GroupId::CONTROLLER, ReplicaId::FIRST);
+        let log = GroupId::LOG;
+        let controller = GroupId::CONTROLLER;
+        let me = ReplicaId::FIRST;
         let cursor = &mut LeadershipCursor::default();
         table.leads_here(log, Term(1), me, Arc::default());
         assert_eq!(table.gained_since(cursor), [(log, Term(1), me)]);

@@ -128,6 +128,18 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
         Vec::new()
     }
 
+    /// Returns whether the replica runs and knows a leader. Otherwise its offsets and transactions are those of some
+    /// earlier time, and must not be reported as the partition's.
+    fn follows_log(&self) -> bool {
+        self.describe().leader.is_some()
+    }
+
+    /// Returns the open transactions to report as holding readers back. A replica that does not follow the log reports
+    /// none, because it would not learn that they have ended.
+    fn transactions_to_report(&self) -> Vec<OpenTransaction> {
+        if self.follows_log() { self.open_transactions() } else { Vec::new() }
+    }
+
     /// Returns the state of the idempotent producers that the partition tracks, sorted by producer id.
     fn producers(&self) -> impl Future<Output = Result<Vec<ProducerState>, ReadError>> + Send {
         std::future::ready(Ok(Vec::new()))
@@ -469,12 +481,6 @@ pub struct PartitionStatus {
 }
 
 impl PartitionStatus {
-    /// Returns whether the replica runs and knows a leader. Otherwise its offsets and transactions are those of some
-    /// earlier time, and must not be reported as the partition's.
-    pub fn follows_log(&self) -> bool {
-        self.state == PartitionState::Serving && self.leader.is_some()
-    }
-
     /// Returns the number of records by which a mirrored partition lags behind its source.
     pub fn lag(&self) -> Option<u64> {
         self.source_end.map(|end| end.0.saturating_sub(self.high_watermark.0))
@@ -484,9 +490,9 @@ impl PartitionStatus {
 /// The role of a replica in its Raft group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ReplicaRole {
-    /// The replica has no role yet, because it is recovering.
+    /// The replica has no role, because it is recovering or out of service.
     #[default]
-    Starting,
+    Inactive,
     /// The replica leads its group and accepts appends.
     Leader,
     /// The replica follows a leader and votes in elections.
@@ -502,7 +508,7 @@ impl ReplicaRole {
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
-            Self::Starting => "starting",
+            Self::Inactive => "inactive",
             Self::Leader => "leader",
             Self::Follower => "follower",
             Self::Candidate => "candidate",

@@ -114,6 +114,8 @@ forward_methods! {
         fn propose_marker(&self, marker: Marker) -> Result<PendingAck, ProduceError>;
         fn has_open_transaction(&self, producer_id: i64, epoch: i16) -> bool;
         fn open_transactions(&self) -> Vec<OpenTransaction>;
+        fn follows_log(&self) -> bool;
+        fn transactions_to_report(&self) -> Vec<OpenTransaction>;
         fn readable(&self) -> Result<(), ReadError>;
         fn start_offset(&self) -> Offset;
         fn known_start(&self) -> Result<Offset, ReadError>;

@@ -10,6 +10,7 @@ use duramen_metadata::cluster::view::{ClusterSnapshot, NodeView, Reachability};
 use duramen_model::released_texts::NO_TOPIC;
 use duramen_model::{NodeId, Offset, Term, is_majority};
 use futures_util::future::BoxFuture;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -117,6 +118,13 @@ pub trait TopicsApi: Send + Sync + 'static {
 
     /// The nodes, topics and leaders, from which a client learns where to send its requests.
     fn cluster(&self) -> ClusterTopology;
+
+    /// Like [`TopicsApi::cluster`], but with only the named topics.
+    fn cluster_with(&self, names: &BTreeSet<String>) -> ClusterTopology {
+        let mut cluster = self.cluster();
+        cluster.topics.retain(|topic| names.contains(&topic.name));
+        cluster
+    }
 
     /// Returns the cluster's nodes, as far as this node knows them.
     fn nodes(&self) -> Vec<NodeEndpoint> {
@@ -300,14 +308,6 @@ pub struct PartitionLeaderAndReplicas {
     pub term: Term,
     /// The nodes that have a replica.
     pub replicas: Vec<NodeId>,
-}
-
-impl ClusterTopology {
-    /// The node that leads a partition.
-    pub fn leader_of(&self, topic: &str, partition: u32) -> Option<NodeId> {
-        let topic = self.topics.iter().find(|known| known.name == topic)?;
-        topic.partitions.iter().find(|known| known.partition == partition)?.leader
-    }
 }
 
 /// The retry delay for a request that names a topic that the node does not know yet.

@@ -289,14 +289,27 @@ impl Client {
     /// # Errors
     /// Fails if the node cannot serve the request now, or cannot be reached.
     pub async fn metadata(&mut self, topics: Vec<String>) -> Result<MetadataResponse, ClientError> {
-        let request = self.request(MetadataRequest { topics, probe: false });
-        let result = self.grpc.metadata(request).await;
-        self.unwrap_response(result)
+        self.request_metadata(MetadataRequest { topics, ..Default::default() }).await
+    }
+
+    /// Like [`Client::metadata`], but without topics.
+    ///
+    /// # Errors
+    /// Fails like [`Client::metadata`].
+    pub async fn nodes(&mut self) -> Result<MetadataResponse, ClientError> {
+        self.request_metadata(MetadataRequest { nodes_only: true, ..Default::default() }).await
     }
 
     /// Checks whether the node can serve requests now.
     async fn probe(&mut self) -> Result<MetadataResponse, ClientError> {
-        let request = self.request(MetadataRequest { topics: Vec::new(), probe: true });
+        self.request_metadata(MetadataRequest { probe: true, ..Default::default() }).await
+    }
+
+    async fn request_metadata(
+        &mut self,
+        request: MetadataRequest,
+    ) -> Result<MetadataResponse, ClientError> {
+        let request = self.request(request);
         let response = self.grpc.metadata(request).await;
         self.unwrap_response(response)
     }

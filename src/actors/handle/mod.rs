@@ -22,7 +22,7 @@ use super::raft::{
 };
 use super::tiering::SharedObjectStoreHandle;
 use crate::partition::facts::{GroupFacts, OverloadFacts, PartitionFacts};
-use crate::partition::published::{Phase, Published};
+use crate::partition::published::{Phase, Published, ReplicaView};
 use crate::partition::service_failures::ServiceFailureTracker;
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
@@ -331,6 +331,13 @@ impl PartitionHandle {
         }
     }
 
+    /// Returns the replica's view of its Raft group. A replica that is not serving has no role and knows no leader. What
+    /// it last published cannot say so, because its actor may have crashed or hung.
+    fn current_view(&self) -> Arc<ReplicaView> {
+        let is_serving = self.state().0 == PartitionState::Serving;
+        if is_serving { self.inner.published.replica() } else { Arc::default() }
+    }
+
     /// Resolves once `condition` holds. It is checked at each change of the partition's state, and at the other changes
     /// that `Published::state_changes` signals.
     pub async fn wait_until(&self, condition: impl Fn() -> bool) {
@@ -430,6 +437,14 @@ impl PartitionApi for PartitionHandle {
 
     fn has_open_transaction(&self, producer_id: i64, epoch: i16) -> bool {
         self.is_open(producer_id, epoch)
+    }
+
+    fn follows_log(&self) -> bool {
+        self.current_view().leader.is_some()
+    }
+
+    fn transactions_to_report(&self) -> Vec<OpenTransaction> {
+        if self.follows_log() { self.list_open() } else { Vec::new() }
     }
 
     fn open_transactions(&self) -> Vec<OpenTransaction> {
@@ -609,7 +624,7 @@ impl PartitionApi for PartitionHandle {
     fn describe(&self) -> PartitionStatus {
         let PartitionHandleInner { raft, published, .. } = &*self.inner;
         let view = published.view();
-        let replica = published.replica();
+        let replica = self.current_view();
         let (state, reason) = self.state();
         PartitionStatus {
             state,

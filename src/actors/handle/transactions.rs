@@ -52,16 +52,6 @@ impl PartitionHandle {
         open
     }
 
-    /// Returns the open transactions to report as holding readers back. A replica that is out of service or has no leader
-    /// reports none, because it would not learn that they have ended.
-    pub fn transactions_to_report(&self) -> Vec<OpenTransaction> {
-        let mut open = self.list_open();
-        if !open.is_empty() && !self.describe().follows_log() {
-            open.clear();
-        }
-        open
-    }
-
     /// Returns the age of an open transaction.
     pub fn age_ms(&self, open: &OpenTransaction) -> i64 {
         self.inner.clock.wall().0.saturating_sub(open.since.0)

@@ -21,7 +21,7 @@ pub fn group_problem(
     name_of: &dyn Fn(NodeId) -> String,
     now: Duration,
 ) -> Option<Explanation> {
-    if role == ReplicaRole::Starting || group.voters.is_empty() {
+    if role == ReplicaRole::Inactive || group.voters.is_empty() {
         return None;
     }
     let has_majority =

@@ -228,7 +228,7 @@ impl Published {
 
     /// Returns whether the replica is known not to be the leader. Returns `false` while the replica is still starting.
     pub fn is_follower(&self) -> bool {
-        !matches!(self.replica().role, ReplicaRole::Leader | ReplicaRole::Starting)
+        !matches!(self.replica().role, ReplicaRole::Leader | ReplicaRole::Inactive)
     }
 
     /// The term in which the replica leads; `None` while it does not.

@@ -53,13 +53,11 @@ pub(super) fn partition_at(
         facts.now,
     );
     let group = group.map(|problem| explain_group_problem(partition_facts, problem, facts));
-    // A replica that is down keeps its last view of the Raft group, which says nothing about the present.
-    let is_running = down.is_none();
     let problems = [
-        group.filter(|_| is_running),
+        group,
         supervisor_status.and_then(|supervisor_status| handlers(supervisor_status, facts)),
         disk(partition_facts, facts),
-        slow_replica(partition_facts, facts).filter(|_| is_running),
+        slow_replica(partition_facts, facts),
         plugins(partition_facts),
         service(partition_facts, facts),
         overload(partition_facts, facts),
@@ -74,7 +72,7 @@ pub(super) fn partition_at(
         found.extend(explain_recent_slowness(partition_facts, facts));
     }
     found.extend(readers_stuck(partition_facts, facts));
-    if is_running && found.iter().all(|other| other.reason != Reason::NoMajority) {
+    if found.iter().all(|other| other.reason != Reason::NoMajority) {
         found.extend(spare_replicas(partition_facts, facts));
     }
     let mut transaction = super::transactions::explain_open_transaction(partition_facts, facts);

@@ -351,15 +351,16 @@ test("a quarantined replica at the console's node hides no records", async ({ pa
   }
 });
 
-test("the list of services says when its replica is quarantined", async ({ page, cluster }) => {
+test("the list of services is current while this node's replica is quarantined", async ({ page, cluster }) => {
   cluster.run("service register old 10.0.0.7:80 --ttl 1h");
+  cluster.run("acl add dns-reader _services describe");
   cluster.untilHealthy();
-  await cluster.open(page, "services", cluster.token("root"));
+  await cluster.open(page, "services", cluster.token("dns-reader"));
   await expect(page.locator("[data-title=Service]")).toHaveText(["old"]);
-  await expect(page.locator("main .notice")).toHaveCount(0);
   cluster.run("actor quarantine _services/0");
   try {
-    await user(page).sees(/This list may be out of date.*quarantined/);
+    cluster.run("service register new 10.0.0.8:80 --ttl 1h");
+    await expect(page.locator("[data-title=Service]")).toHaveText(["new", "old"]);
   } finally {
     cluster.run("actor release _services/0");
   }

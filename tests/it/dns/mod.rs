@@ -378,6 +378,32 @@ fn a_node_without_a_working_replica_of_the_registrations_resolves_services() {
         });
         let client = Client(node.settings().dns.addr.unwrap());
         until("it is found", || client.data("db.service.duramen.", RecordType::A) == ["10.0.0.7"]);
+
+        let admin = async |address: SocketAddr| {
+            let address = address.to_string();
+            duramen_client::Client::connect(&address, root.clone()).await.unwrap().admin()
+        };
+        for (_, node) in cluster.nodes() {
+            let mut admin = block_on(admin(node.rpc_addr()));
+            until("each node lists both", || {
+                let listed = block_on(admin.list_services(pb::ListServicesRequest::default()));
+                listed.is_ok_and(|listed| listed.services.len() == 2)
+            });
+        }
+        let request = pb::DeregisterServiceRequest { name: "web".into(), address: None };
+        until("it is deregistered", || {
+            cluster.nodes().any(|(_, node)| {
+                let mut admin = block_on(admin(node.rpc_addr()));
+                block_on(admin.deregister_service(request.clone())).is_ok()
+            })
+        });
+        for (_, node) in cluster.nodes() {
+            let client = Client(node.settings().dns.addr.unwrap());
+            until("no node's copy has it", || {
+                let response = client.ask("web.service.duramen.", RecordType::A);
+                response.metadata.response_code == ResponseCode::NXDomain
+            });
+        }
     });
 }
 
@@ -422,10 +448,6 @@ fn every_node_lists_and_deregisters_services() {
         assert_eq!(service(at, &["list", "web"]), [three]);
         assert_eq!(service(at, &["deregister", "web"]), [three]);
         assert_eq!(service(at, &["deregister", "web2"]), [other]);
-        for (_, node) in cluster.nodes() {
-            let known = || http(&node.http_addr().to_string(), "GET", "/observe/services", "").1;
-            until("each node's copy is empty", || known().trim() == r#"{"services":[]}"#);
-        }
     }
 }
 

@@ -271,8 +271,10 @@ async fn get_servers_lists_all_nodes_and_marks_the_leader_of_the_first_partition
     let log = &all.topics[0].partitions[0];
     assert_eq!((log.leader, log.term, &*log.replicas), (2, 4, &[1, 2][..]));
     assert_eq!(all.topics[1].partitions[0].leader, 0, "nobody is known to lead it");
-    let asked =
-        pb::MetadataRequest { topics: vec!["orders".into(), "nothing".into()], probe: false };
+    let asked = pb::MetadataRequest {
+        topics: vec!["orders".into(), "nothing".into()],
+        ..Default::default()
+    };
     let some = client.metadata(asked).await.unwrap().into_inner();
     assert_eq!(some.topics.len(), 1);
 }

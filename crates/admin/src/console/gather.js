@@ -60,8 +60,8 @@ export async function findTopic(name) {
   return { cluster, topic: { ...topic, isReadOnly } };
 }
 
-/** A replica that is not running still reports its last role. @param {Partition} [it] */
-export const leads = (it) => it?.role === "leader" && it.state === "serving";
+/** @param {Partition} [it] */
+export const leads = (it) => it?.role === "leader";
 
 /**
  * Whether a replica's offsets and size are those of its partition. A follower can be arbitrarily far behind.

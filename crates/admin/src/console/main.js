@@ -69,7 +69,6 @@ const MENU = [
  * @type {Record<string, Permission[]>}
  */
 const NEEDS = {
-  Services: ["observe"],
   Cluster: ["describe"],
   Users: ["describe", "admin"],
   Access: ["admin"],

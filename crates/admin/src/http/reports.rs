@@ -1,4 +1,4 @@
-//! The JSON reports below `/observe/` that only the HTTP port offers: settings, crash reports and registered services.
+//! The JSON reports below `/observe/` that only the HTTP port offers: settings and crash reports.
 
 use super::AdminHttpState;
 use axum::extract::State;
@@ -17,8 +17,6 @@ pub enum NodeReportKind {
     Crashes,
     /// The crash report with the given name.
     Crash(String),
-    /// The addresses of registered services.
-    Services,
 }
 
 /// Generates reports about the node.
@@ -30,12 +28,11 @@ pub trait NodeReportSource: Send + Sync {
     fn json(&self, report: NodeReportKind) -> io::Result<String>;
 }
 
-/// Serves `/observe/settings`, `/observe/crashes[/NAME]` and `/observe/services`.
+/// Serves `/observe/settings` and `/observe/crashes[/NAME]`.
 pub(super) async fn serve(State(app): State<Arc<AdminHttpState>>, uri: Uri) -> Response {
     let report = match uri.path() {
         "/observe/settings" => Some(NodeReportKind::Settings),
         "/observe/crashes" => Some(NodeReportKind::Crashes),
-        "/observe/services" => Some(NodeReportKind::Services),
         path => {
             path.strip_prefix("/observe/crashes/").map(|name| NodeReportKind::Crash(name.into()))
         }

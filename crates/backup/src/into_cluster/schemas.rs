@@ -310,7 +310,7 @@ fn schema_id_in(part: &[u8], has_subject: bool) -> Option<u32> {
 }
 
 async fn cluster_id(node: &TargetNodeConnection) -> Result<String, BackupError> {
-    let metadata = node.call_client(async |mut client| client.metadata(Vec::new()).await).await?;
+    let metadata = node.call_client(async |mut client| client.nodes().await).await?;
     if metadata.cluster_id.is_empty() {
         return Err(interrupted("the node does not know its cluster yet"));
     }

@@ -82,6 +82,7 @@ impl ClusterChunks {
         needs_leader: bool,
     ) -> Result<Self, ClientError> {
         let mut opened = Self { selection, ..Self::new(cluster, target, options, retry_timeout) };
+        opened.learn_replicas().await;
         // Even a partition's only replica may be outdated, if its node's disk was rolled back.
         let has_peers = opened.cluster.routes().addresses().len() > 1;
         if needs_leader && !options.follow && has_peers {
@@ -464,12 +465,17 @@ impl ClusterChunks {
         Ok(located.end >= required.offset || located.topic_id > required.topic_id)
     }
 
+    /// Looks up the partition's replicas, if they are unknown or the last attempt failed.
+    async fn learn_replicas(&mut self) {
+        if self.cluster.routes().replicas(&self.target).is_empty() || self.failed_attempts > 0 {
+            self.cluster.refresh(&self.target.topic).await;
+        }
+    }
+
     /// Chooses a replica to read from, and connects to it. The followers are tried in turn, and then the leader. A read
     /// with `starts_at_leader` goes straight to the leader.
     async fn replica(&mut self) -> Result<Client, ClientError> {
-        if self.cluster.routes().replicas(&self.target).is_empty() || self.failed_attempts > 0 {
-            self.cluster.refresh().await;
-        }
+        self.learn_replicas().await;
         let mut replicas = self.cluster.routes().replicas(&self.target);
         let leader = self.cluster.routes().leader(&self.target);
         if self.failed_attempts == 0 && leader.is_some() {

@@ -46,7 +46,7 @@ impl ClusterClient {
 
     /// Lists the consumer groups by querying each node once. Also returns a retry delay, if any node requested one.
     async fn groups_now(&self) -> (Result<GroupList, ClientError>, Option<Duration>) {
-        self.refresh().await;
+        self.refresh(OFFSETS_TOPIC).await;
         let mut addresses = self.routes().addresses();
         if addresses.is_empty() {
             match self.any().await {

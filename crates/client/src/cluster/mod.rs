@@ -160,7 +160,7 @@ impl ClusterClient {
 
     async fn load_initial_metadata(self) -> Result<Self, ClientError> {
         self.any().await?;
-        self.refresh().await;
+        let _ = self.try_refresh(None).await;
         match self.fatal_tls_error(false) {
             Some(error) => Err(error),
             None => Ok(self),
@@ -299,7 +299,7 @@ impl ClusterClient {
     /// # Errors
     /// Fails if the topic does not exist, or no node can be reached.
     pub async fn describe(&self, topic: &str) -> Result<DescribeResponse, ClientError> {
-        self.refresh().await;
+        self.refresh(topic).await;
         let leaders = self.routes().leaders(topic);
         let mut merged: Option<DescribeResponse> = None;
         let mut add = |described: DescribeResponse, leader: Option<&str>| {
@@ -367,19 +367,26 @@ impl ClusterClient {
         }
     }
 
-    /// Refreshes the cluster's metadata. Each call queries a different node, because a node that is cut off from the
-    /// others does not know the current leaders. If the request fails, the cached metadata is kept.
-    async fn refresh(&self) {
-        let _ = self.try_refresh().await;
+    /// Refreshes the list of nodes and the routes of one topic, so the cost does not grow with the number of topics.
+    /// Each call queries a different node, because a node that is cut off from the others does not know the current
+    /// leaders. If the request fails, the cached metadata is kept.
+    async fn refresh(&self, topic: &str) {
+        let _ = self.try_refresh(Some(topic)).await;
     }
 
-    /// Fetches the cluster metadata from any node, like `refresh`, but reports errors. Returns whether that node's
-    /// metadata was complete.
-    async fn try_refresh(&self) -> Result<bool, ClientError> {
+    /// Like `refresh`, but the topic is optional, and errors are reported. Returns whether the node's metadata was
+    /// complete.
+    async fn try_refresh(&self, topic: Option<&str>) -> Result<bool, ClientError> {
         let turn = self.0.refreshes.fetch_add(1, Ordering::Relaxed);
         let mut client = self.any_from(turn).await?;
         let address = client.address().to_owned();
-        match tokio::time::timeout(METADATA_TIMEOUT, client.metadata(Vec::new())).await {
+        let request = async {
+            match topic {
+                Some(topic) => client.metadata(vec![topic.into()]).await,
+                None => client.nodes().await,
+            }
+        };
+        match tokio::time::timeout(METADATA_TIMEOUT, request).await {
             Ok(Ok(mut metadata)) => {
                 self.record_accepted(&address);
                 if let [alone] = &mut metadata.nodes[..] {
@@ -388,7 +395,7 @@ impl ClusterClient {
                     alone.rpc_addr = address;
                 }
                 let is_whole = !metadata.incomplete;
-                self.routes().apply_metadata(metadata);
+                self.routes().apply_metadata(metadata, topic);
                 Ok(is_whole)
             }
             Ok(Err(error @ ClientError::Refused(_))) => {
@@ -485,7 +492,7 @@ impl ClusterClient {
         let mut unreachable = None;
         for is_fresh in [false, true] {
             if is_fresh {
-                self.refresh().await;
+                self.refresh(&target.topic).await;
             }
             let leader = self.routes().leader(target);
             if let Some(leader) = leader.filter(|leader| unreachable.as_ref() != Some(leader)) {

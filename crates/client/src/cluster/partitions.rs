@@ -12,14 +12,14 @@ impl ClusterClient {
         if let Some(count) = self.routes().partitions(topic) {
             return Some(count);
         }
-        self.refresh().await;
+        self.refresh(topic).await;
         self.routes().partitions(topic)
     }
 
     /// Like [`ClusterClient::partitions`], but always refreshes the metadata, because partitions can be added to a
     /// topic.
     pub async fn partitions_now(&self, topic: &str) -> Option<u32> {
-        self.refresh().await;
+        self.refresh(topic).await;
         self.routes().partitions(topic)
     }
 
@@ -39,7 +39,7 @@ impl ClusterClient {
         let since = self.now();
         let mut failures = 0_u32;
         loop {
-            let refreshed = self.try_refresh().await;
+            let refreshed = self.try_refresh(Some(topic)).await;
             let count = self.routes().partitions(topic);
             let error = match refreshed {
                 Ok(false) if count.is_none() => not_known(topic),

@@ -11,6 +11,7 @@ pub struct RoutingTable {
     /// The human-readable names of the nodes.
     pub names: BTreeMap<u32, String>,
     topics: HashMap<String, BTreeMap<u32, PartitionRoute>>,
+    topic_ids: HashMap<String, u32>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -22,19 +23,28 @@ struct PartitionRoute {
 }
 
 impl RoutingTable {
-    /// Updates the routes from a node's metadata response. A leader is ignored if its term is older than the known one.
-    /// An incomplete response never removes nodes or topics, because its sender may be cut off from the cluster.
-    pub fn apply_metadata(&mut self, metadata: pb::MetadataResponse) {
+    /// Updates the routes from a node's response to a request for the topic `requested`. A leader is ignored if its term
+    /// is older than the known one. An incomplete response never removes nodes or topics, because its sender may be cut
+    /// off from the cluster.
+    pub fn apply_metadata(&mut self, metadata: pb::MetadataResponse, requested: Option<&str>) {
         if !metadata.incomplete {
             self.nodes.clear();
             self.names.clear();
+            if let Some(name) = requested.filter(|_| metadata.topics.is_empty()) {
+                self.topics.remove(name);
+                self.topic_ids.remove(name);
+            }
         }
         self.names.extend(metadata.nodes.iter().map(|node| (node.id, node.name.clone())));
         let nodes = metadata.nodes.into_iter().filter(|node| !node.rpc_addr.is_empty());
         self.nodes.extend(nodes.map(|node| (node.id, node.rpc_addr)));
-        let mut before = std::mem::take(&mut self.topics);
         for topic in metadata.topics {
-            let mut known = before.remove(&topic.name).unwrap_or_default();
+            let mut known = self.topics.remove(&topic.name).unwrap_or_default();
+            // The terms of a topic that was created again start anew.
+            if self.topic_ids.insert(topic.name.clone(), topic.id).is_some_and(|id| id != topic.id)
+            {
+                known.clear();
+            }
             let partitions = topic.partitions.into_iter().map(|partition| {
                 let known = known.remove(&partition.partition).unwrap_or_default();
                 let is_older = partition.term < known.term;
@@ -46,9 +56,6 @@ impl RoutingTable {
                 (partition.partition, PartitionRoute { leader, term, replicas: partition.replicas })
             });
             self.topics.insert(topic.name, partitions.collect());
-        }
-        if metadata.incomplete {
-            self.topics.extend(before);
         }
     }
 
@@ -150,18 +157,38 @@ mod tests {
         let hint = |node, term| LeaderHint { node, address: format!("h:{node}"), term };
         let mut routes = RoutingTable::default();
         assert_eq!((routes.leader(&target), routes.partitions("log")), (None, None));
-        routes.apply_metadata(metadata(1, 5));
+        routes.apply_metadata(metadata(1, 5), Some("log"));
         assert_eq!(routes.leader(&target).as_deref(), Some("h:1"));
         assert_eq!(routes.replicas(&target), ["h:2", "h:3", "h:1"]);
         assert!(routes.apply_leader_hint(&target, &hint(2, 6)));
         assert!(!routes.apply_leader_hint(&target, &hint(2, 6)), "that is known");
         assert!(!routes.apply_leader_hint(&target, &hint(3, 4)));
-        routes.apply_metadata(metadata(1, 5));
+        routes.apply_metadata(metadata(1, 5), Some("log"));
         assert_eq!(routes.leader(&target).as_deref(), Some("h:2"), "the answer of a lagging node");
         routes.forget_leader(&target);
         assert_eq!(routes.leader(&target), None);
-        routes.apply_metadata(metadata(3, 7));
+        routes.apply_metadata(metadata(3, 7), Some("log"));
         assert_eq!(routes.leader(&target).as_deref(), Some("h:3"));
         assert_eq!(routes.partitions("log"), Some(1));
+    }
+
+    #[test]
+    fn a_response_changes_only_the_requested_topic() {
+        let target = Target::topic("log");
+        let no_topics = pb::MetadataResponse { topics: Vec::new(), ..metadata(1, 5) };
+        let mut routes = RoutingTable::default();
+        routes.apply_metadata(metadata(1, 5), Some("log"));
+        routes.apply_metadata(no_topics.clone(), None);
+        routes.apply_metadata(no_topics.clone(), Some("other"));
+        let incomplete = pb::MetadataResponse { incomplete: true, ..no_topics.clone() };
+        routes.apply_metadata(incomplete, Some("log"));
+        assert_eq!(routes.leader(&target).as_deref(), Some("h:1"));
+
+        let mut created_again = metadata(2, 1);
+        created_again.topics[0].id = 2;
+        routes.apply_metadata(created_again, Some("log"));
+        assert_eq!(routes.leader(&target).as_deref(), Some("h:2"));
+        routes.apply_metadata(no_topics, Some("log"));
+        assert_eq!(routes.partitions("log"), None);
     }
 }

@@ -57,8 +57,7 @@ impl ClusterMembersClient {
     /// # Errors
     /// Fails if the node does not know its cluster yet, or cannot be reached.
     pub async fn list(mut entry: Client, options: ClientOptions) -> Result<Self, ClientError> {
-        let pb::MetadataResponse { cluster_id, nodes, node, .. } =
-            entry.metadata(Vec::new()).await?;
+        let pb::MetadataResponse { cluster_id, nodes, node, .. } = entry.nodes().await?;
         let members: Vec<ClusterMemberEndpoint> = nodes
             .into_iter()
             .map(|node| ClusterMemberEndpoint {
@@ -131,7 +130,7 @@ impl ClusterMembersClient {
         member: &ClusterMemberEndpoint,
         request: &impl AsyncFn(Client) -> Result<T, ClientError>,
     ) -> ClusterMemberQueryResult<T> {
-        let there = client.metadata(Vec::new()).await.map_err(describe)?;
+        let there = client.nodes().await.map_err(describe)?;
         if there.cluster_id != self.cluster_id || there.node != member.id {
             return Err(format!("another node responds at {}", member.rpc_addr));
         }

@@ -27,6 +27,7 @@ use duramen_metadata::access::{Action, Denied};
 use duramen_model::{Clock, DetailedReason, partition_of_key};
 use duramen_net::authenticator::{CachedPermissions, CallerAuthorizer};
 use duramen_net::drain::GracefulShutdownSignal;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Request, Response, Status, Streaming};
@@ -212,7 +213,9 @@ impl pb::log_server::Log for DuramenLogService {
         request: Request<pb::MetadataRequest>,
     ) -> GrpcResult<pb::MetadataResponse> {
         let auth = CallerAuthorizer::of(request.extensions());
-        let pb::MetadataRequest { topics: requested_topics, probe } = request.into_inner();
+        let pb::MetadataRequest { topics: names, probe, nodes_only } = request.into_inner();
+        let wants_topics = !probe && !nodes_only;
+        let requested_topics: BTreeSet<_> = names.into_iter().filter(|_| wants_topics).collect();
         let topics = &self.proposer.route.topics;
         // Respond even if the catalogue is still stale after this wait, because clients can read committed records
         // while the cluster has no majority.
@@ -224,19 +227,20 @@ impl pb::log_server::Log for DuramenLogService {
         {
             is_current = catch_up_if_unknown(topics, name, 0).await.is_ok();
         }
-        let mut view = topics.cluster();
+        let wants_all = wants_topics && requested_topics.is_empty();
+        let mut view =
+            if wants_all { topics.cluster() } else { topics.cluster_with(&requested_topics) };
         let all = std::mem::take(&mut view.topics);
         let visible = auth
             .filter_permitted(&CallerAuthorizer::TOPIC_ACTIONS, all, |topic| topic.name.as_str());
         view.topics = visible.map_err(Refusal::from)?;
-        let is_missing = |name: &String| view.topics.iter().all(|topic| topic.name != *name);
-        if !is_current && (view.nodes.is_empty() || requested_topics.iter().any(is_missing)) {
+        if !is_current && (view.nodes.is_empty() || view.topics.len() < requested_topics.len()) {
             return Err(Refusal::unavailable(CATALOGUE_BEHIND).into());
         }
         let mut fitness = None;
         if probe && let Some(cluster) = &self.cluster {
+            auth.check_policy_known().map_err(Refusal::from)?;
             fitness = Some(health::check_fitness(&cluster.view, &*cluster.health).await);
-            view.topics.clear();
         }
         let node = self.cluster.as_ref().and_then(|cluster| cluster.view.control.node());
         Ok(Response::new(pb::MetadataResponse {
@@ -244,7 +248,7 @@ impl pb::log_server::Log for DuramenLogService {
             node: node.map_or(0, |node| node.0),
             fitness,
             access_control: Some(auth.is_access_control_on()),
-            ..metadata(view, &requested_topics)
+            ..metadata(view)
         }))
     }
 }
@@ -289,14 +293,12 @@ fn tiering(status: TieringStatus) -> pb::Tiering {
 fn with_transactions(described: pb::Partition, replica: &Partition) -> pb::Partition {
     let stable_offset = Some(replica.stable_offset().0.min(described.high_watermark));
     let oldest_transaction =
-        replica.open_transactions().first().filter(|_| replica.describe().follows_log()).map(
-            |open| pb::OldestTransaction {
-                producer_id: open.producer_id,
-                producer_epoch: open.epoch.into(),
-                first_offset: open.first_offset.0,
-                since_ms: open.since.0,
-            },
-        );
+        replica.transactions_to_report().first().map(|open| pb::OldestTransaction {
+            producer_id: open.producer_id,
+            producer_epoch: open.epoch.into(),
+            first_offset: open.first_offset.0,
+            since_ms: open.since.0,
+        });
     pb::Partition { stable_offset, oldest_transaction, ..described }
 }
 
@@ -313,9 +315,8 @@ fn progress(of: ReplicaProgress) -> pb::ReplicaProgress {
 
 /// Builds a response with the nodes, and the leaders and replicas of the topics in `requested_topics`. An empty `requested_topics` means all
 /// topics.
-fn metadata(view: ClusterTopology, requested_topics: &[String]) -> pb::MetadataResponse {
-    let ClusterTopology { cluster_id, nodes, mut topics, controller_leader } = view;
-    topics.retain(|topic| requested_topics.is_empty() || requested_topics.contains(&topic.name));
+fn metadata(view: ClusterTopology) -> pb::MetadataResponse {
+    let ClusterTopology { cluster_id, nodes, topics, controller_leader } = view;
     let nodes = nodes.into_iter().map(|node| pb::MetadataNode {
         id: node.id.0,
         name: node.name,

@@ -185,7 +185,7 @@ impl pb::log_server::Log for LogV1Service {
         if !wait_briefly(topics.wait_until(&|| !topics.nodes().is_empty())).await {
             return Err(Refusal::unavailable(CATALOGUE_BEHIND).into());
         }
-        let leader = topics.cluster().leader_of(FIRST_TOPIC, 0);
+        let leader = topics.topic(FIRST_TOPIC).and_then(|topic| topic.partitions.first()?.leader);
         let servers = topics.nodes_for_clients().into_iter().map(|node| pb::Server {
             is_leader: Some(node.id) == leader,
             id: node.name,

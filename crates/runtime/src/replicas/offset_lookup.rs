@@ -56,20 +56,9 @@ impl PartitionOffsetLookup {
         }
     }
 
-    /// Returns the partition's start and end offsets according to the local replica, even if it is not the leader.
-    fn extent_here(&self, at: &TopicPartition) -> Option<PartitionOffsetBounds> {
-        let replica = self.replica(at)?;
-        replica.readable().ok()?;
-        let ReadableEnds { high_watermark, stable: end } = replica.ends();
-        let failing = replica.tiering().filter(|status| status.state.is_trouble());
-        Some(PartitionOffsetBounds {
-            start: replica.known_start().ok(),
-            end,
-            time: None,
-            is_led: replica.leads().is_some(),
-            uncommitted_end: (high_watermark > end).then_some(high_watermark),
-            unreadable_before: failing.map(|status| status.local_start),
-        })
+    /// Returns the partition's start and end offsets, if this node leads it.
+    fn led_extent(&self, at: &TopicPartition) -> Option<PartitionOffsetBounds> {
+        extent_of(&self.replica(at)?).filter(|extent| extent.is_led)
     }
 
     /// Returns the timestamp of the first local record from `offset` on. Returns `Some(None)` if there is no such
@@ -85,7 +74,7 @@ impl PartitionOffsetLookup {
         &self,
         queries: &[ExtentQuery],
     ) -> Vec<Option<PartitionOffsetBounds>> {
-        let led = |(at, _): &ExtentQuery| self.extent_here(at).filter(|extent| extent.is_led);
+        let led = |(at, _): &ExtentQuery| self.led_extent(at);
         let mut extents: Vec<_> = queries.iter().map(led).collect();
         let until = Instant::now() + TIMESTAMP_READ_TIMEOUT;
         let mut reads = 0;
@@ -157,7 +146,7 @@ fn extent_in(response: &pb::EndsResponse, index: usize) -> Option<PartitionOffse
 
 impl EndOffsetsApi for PartitionOffsetLookup {
     fn local_end_offsets(&self, partitions: &[TopicPartition]) -> Vec<Option<Offset>> {
-        let led = |at| self.extent_here(at).filter(|extent| extent.is_led);
+        let led = |at| self.led_extent(at);
         partitions.iter().map(|at| led(at).map(|extent| extent.end)).collect()
     }
 
@@ -182,8 +171,8 @@ impl EndOffsetsApi for PartitionOffsetLookup {
                 }
                 // Start with the local follower's offsets as a fallback, in case the leader cannot be queried. They are
                 // only slightly stale, as long as it follows a leader.
-                let follows = node.replica(&at).is_some_and(|it| it.describe().follows_log());
-                extents[position] = node.extent_here(&at).filter(|_| follows);
+                let follower = node.replica(&at).filter(PartitionApi::follows_log);
+                extents[position] = follower.as_ref().and_then(extent_of);
                 let leader = node.topics.leader(at.topic.as_str(), at.partition);
                 if let Some(leader) = leader.filter(|known| Some(known.node) != node.control.node())
                 {
@@ -214,4 +203,19 @@ impl EndOffsetsApi for PartitionOffsetLookup {
         let Some(topic) = self.topic_id(&at.topic) else { return Vec::new() };
         self.control.catalogue().recoveries.gaps(GroupId::partition_of(topic, at.partition))
     }
+}
+
+/// Returns a partition's start and end offsets according to a replica, even if it is not the leader.
+fn extent_of(replica: &Partition) -> Option<PartitionOffsetBounds> {
+    replica.readable().ok()?;
+    let ReadableEnds { high_watermark, stable: end } = replica.ends();
+    let failing = replica.tiering().filter(|status| status.state.is_trouble());
+    Some(PartitionOffsetBounds {
+        start: replica.known_start().ok(),
+        end,
+        time: None,
+        is_led: replica.leads().is_some(),
+        uncommitted_end: (high_watermark > end).then_some(high_watermark),
+        unreadable_before: failing.map(|status| status.local_start),
+    })
 }

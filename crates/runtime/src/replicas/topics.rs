@@ -24,6 +24,7 @@ use duramen_metadata::cluster::view::ClusterSnapshot;
 use duramen_metadata::cluster::{Catalogue, NodeState, Topic};
 use duramen_model::{Durability, GroupId, NodeId, Offset, ReplicaId, Term, TopicName};
 use futures_util::future::BoxFuture;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -107,6 +108,19 @@ impl NodeTopicService {
         Some(NodeEndpoint { id, name, rpc_addr: self.address_of(id), is_there })
     }
 
+    fn topology<'a>(
+        &self,
+        catalogue: &Catalogue,
+        topics: impl Iterator<Item = (&'a TopicName, &'a Topic)>,
+    ) -> ClusterTopology {
+        ClusterTopology {
+            cluster_id: catalogue.cluster_id.clone(),
+            nodes: self.nodes(),
+            topics: topics.map(|(name, topic)| self.view_of(name, topic)).collect(),
+            controller_leader: self.control().leader(),
+        }
+    }
+
     fn view_of(&self, name: &TopicName, topic: &Topic) -> TopicView {
         let overrides = &self.control().catalogue().overrides;
         let partitions = (0u32..).zip(&topic.partitions).map(|(partition, placement)| {
@@ -143,7 +157,7 @@ pub fn status_of(local: &LocalReplica) -> PartitionStatus {
             flushes: 0,
             refused: 0,
             restarts: 0,
-            role: ReplicaRole::Starting,
+            role: ReplicaRole::Inactive,
             leader: None,
             replicas: Vec::new(),
             source_end: None,
@@ -367,15 +381,12 @@ impl TopicsApi for NodeTopicService {
 
     fn cluster(&self) -> ClusterTopology {
         let catalogue = self.control().catalogue();
-        ClusterTopology {
-            cluster_id: catalogue.cluster_id.clone(),
-            nodes: self.nodes(),
-            topics: catalogue
-                .topics
-                .iter()
-                .map(|(name, topic)| self.view_of(name, topic))
-                .collect(),
-            controller_leader: self.control().leader(),
-        }
+        self.topology(&catalogue, catalogue.topics.iter())
+    }
+
+    fn cluster_with(&self, names: &BTreeSet<String>) -> ClusterTopology {
+        let catalogue = self.control().catalogue();
+        let named = names.iter().filter_map(|name| catalogue.topics.get_key_value(name.as_str()));
+        self.topology(&catalogue, named)
     }
 }

@@ -2,21 +2,18 @@
 
 /** @import {Page} from "../route.js" */
 
-import { call, observe, optional } from "../api.js";
+import { call, optional } from "../api.js";
 import { bar } from "../charts.js";
-import { troubles } from "../explain.js";
 import { millis, percent } from "../format.js";
-import { badge, card, code, empty, filterBox, footnote, heading, paged, passes, table, warnings } from "../widgets.js";
+import { lacks } from "../permissions.js";
+import { badge, card, code, empty, filterBox, heading, paged, passes, table } from "../widgets.js";
 
 const ROWS = 100;
 
 /** @type {Page} */
 export const services = () => async () => {
-  /** @type {{services: {name: string, address: string, ends_in_ms: number}[]}} */
-  const { services } = await observe("services");
-  const explained = await optional(call("Observe/Explain"));
-  const faults = troubles(explained).filter(({ subject }) => subject.startsWith("node/partitions/_services/"));
-  const dns = await optional(call("Observe/ListDnsFaults"));
+  const { services } = await call("Admin/ListServices");
+  const dns = lacks("observe") ? undefined : await optional(call("Observe/ListDnsFaults"));
   return () => {
     const { rows, pager } = paged(
       services.filter(({ name, address }) => passes(`${name} ${address}`)),
@@ -41,16 +38,10 @@ export const services = () => async () => {
           : "This node answers DNS queries only if started with --dns-addr",
         filterBox("Filter services"),
       ),
-      warnings(faults.map(({ sentence }) => `This list may be out of date, because of its replica here: ${sentence}`)),
-      card(
-        "",
-        list,
-        pager,
-        footnote("This is the copy at this node. Run duramen service list for the cluster's list."),
-      ),
+      card("", list, pager),
       !!dns?.faults.length &&
         card(
-          "DNS faults",
+          "DNS faults here",
           table("DNS faults", dns.faults, {
             Name: ({ name }) => code(name),
             Fault: ({ fault, delay_ms }) => badge(delay_ms ? `${fault} ${millis(delay_ms)}` : fault),

@@ -53,7 +53,8 @@ impl AdminService {
 
     async fn until_closed(&self, address: &str) {
         loop {
-            let request = pb::MetadataRequest { topics: vec![FIRST_TOPIC.into()], probe: false };
+            let request =
+                pb::MetadataRequest { topics: vec![FIRST_TOPIC.into()], ..Default::default() };
             let call = |channel, request| async { LogClient::new(channel).metadata(request).await };
             let response =
                 self.links.call_idempotent(address, CONFIRM_MAX, ANONYMOUS, request, call).await;

@@ -665,9 +665,7 @@ impl pb::admin_server::Admin for AdminService {
         request: Request<pb::ListServicesRequest>,
     ) -> GrpcResult<pb::ServiceRegistrations> {
         let (AdminCaller { auth, metadata }, args) = self.split_mutating_request(request)?;
-        let response = services::list(self.directory.as_deref(), args);
-        directory::run_if_authorized(&auth, &metadata, Action::Describe, self.wait_max, response)
-            .await
+        directory::list(self, &auth, &metadata, args).await
     }
 }
 

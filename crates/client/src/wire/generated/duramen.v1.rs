@@ -259,7 +259,7 @@ pub struct Partition {
     pub refused: u64,
     #[prost(uint32, tag = "12")]
     pub restarts: u32,
-    /// leader, follower, candidate or learner.
+    /// leader, follower, candidate or learner; inactive unless the state is serving.
     #[prost(string, tag = "13")]
     pub role: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "14")]
@@ -396,6 +396,9 @@ pub struct MetadataRequest {
     /// Requests `fitness` instead of topics. The response can take a second longer.
     #[prost(bool, tag = "40")]
     pub probe: bool,
+    /// Requests no topics, only the nodes. Version 0.5.0 ignores it.
+    #[prost(bool, tag = "41")]
+    pub nodes_only: bool,
 }
 /// Whether a node can serve requests now. Clients use it to choose between several addresses.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
