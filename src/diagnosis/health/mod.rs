@@ -16,7 +16,7 @@ use duramen_ops::settings::Settings;
 use duramen_runtime::integrity::IntegrityChecker;
 use duramen_runtime::replicas::group_health::RaftGroupHealth;
 use duramen_runtime::replicas::{LocalReplicaRegistry, problems};
-use duramen_supervision::{State, TreeHandle};
+use duramen_supervision::{ActorPath, State, Supervisor, TreeHandle};
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::sync::Arc;
@@ -44,6 +44,7 @@ pub(crate) struct HealthCheck {
     pub groups: RaftGroupHealth,
     partitions: LocalReplicaRegistry,
     tree: TreeHandle,
+    root: ActorPath,
     checker: Arc<IntegrityChecker>,
     space: Arc<SpaceAccount>,
     shared_settings: HashMap<String, String>,
@@ -59,13 +60,21 @@ impl HealthCheck {
     pub fn new(
         groups: RaftGroupHealth,
         partitions: LocalReplicaRegistry,
-        tree: TreeHandle,
+        root: &Supervisor,
         checker: Arc<IntegrityChecker>,
         space: Arc<SpaceAccount>,
         settings: &Settings,
     ) -> Self {
         let shared_settings = shared_settings::values_in(settings);
-        Self { groups, partitions, tree, checker, space, shared_settings }
+        Self {
+            groups,
+            partitions,
+            tree: root.handle(),
+            root: root.path().clone(),
+            checker,
+            space,
+            shared_settings,
+        }
     }
 
     /// Returns the names of the lagging voters by node, for the Raft groups that this node leads.
@@ -87,7 +96,8 @@ impl HealthCheck {
         behind
     }
 
-    fn own_problems(&self) -> Vec<Problem> {
+    /// Returns this node's problems that concern no single replica or actor.
+    fn whole_node_problems(&self) -> Vec<Problem> {
         let view = &self.groups.view;
         // An access policy that the node has yet to learn is not broken. It is reported as a cluster problem.
         let is_policy_broken = view.gate.rejects_all().is_some() && view.gate.waits_for().is_none();
@@ -97,6 +107,11 @@ impl HealthCheck {
             (Reason::PolicyUnknown, is_policy_broken),
         ]);
         found.extend(problems::stalled_disk(&view.live));
+        found
+    }
+
+    fn own_problems(&self) -> Vec<Problem> {
+        let mut found = self.whole_node_problems();
         found.extend(self.checker.problems());
         for (_, _, local) in self.partitions.all() {
             let problem = problems::of_replica(|| local.plan.name(), local.state());
@@ -144,6 +159,20 @@ impl HealthCheck {
 impl HealthApi for HealthCheck {
     fn shared_settings(&self) -> HashMap<String, String> {
         self.shared_settings.clone()
+    }
+
+    fn is_sick(&self) -> bool {
+        // The replicas are judged by the node's latest report, which is at most a second old.
+        let reported = self.groups.view.live.conditions.own();
+        let is_quarantined = |name: &&str| {
+            matches!(self.tree.state(&self.root.child(name)), Some(State::Quarantined { .. }))
+        };
+        reported.is_not_serving
+            || !reported.failed_replicas.is_empty()
+            || !reported.damaged_replicas.is_empty()
+            || !reported.ports_out_of_service.is_empty()
+            || !self.whole_node_problems().is_empty()
+            || NEEDED_ACTORS.iter().any(is_quarantined)
     }
 
     fn problems(&self) -> Vec<pb::NodeProblem> {

@@ -548,7 +548,7 @@ impl NodeStartupDeps {
         Arc::new(HealthCheck::new(
             groups,
             metrics.partitions.clone(),
-            self.root.handle(),
+            &self.root,
             Arc::clone(&metrics.checker),
             Arc::clone(&self.partition_context.space),
             &self.settings,

@@ -17,6 +17,10 @@ pub trait HealthApi: Send + Sync + fmt::Debug {
     /// Returns the health problems that this node has detected, with one entry for each affected node and cause.
     fn problems(&self) -> Vec<pb::NodeProblem>;
 
+    /// Returns whether clients should prefer another node. Commands ask this as they connect, so it must not take longer
+    /// with more partitions.
+    fn is_sick(&self) -> bool;
+
     /// Returns this node's values of the settings that should be the same on all nodes.
     fn shared_settings(&self) -> HashMap<String, String> {
         HashMap::new()
@@ -45,6 +49,5 @@ pub async fn check_fitness(view: &ClusterView, health: &dyn HealthApi) -> pb::No
     // the controller's Raft group confirm that the leader is still current.
     let has_majority = control.leader().is_some()
         && ConfirmedCatalogue::wait_within(&**control, PROBE_TIMEOUT).await.is_ok();
-    let sick = health.problems().iter().any(|problem| problem.node == me.0);
-    pb::NodeFitness { has_majority, sick, removed: false }
+    pb::NodeFitness { has_majority, sick: health.is_sick(), removed: false }
 }
