@@ -242,6 +242,29 @@ const EXAMPLES: &[(&str, &str)] = &[
   duramen consume orders-eu --user alice --ca ca.pem",
     ),
     (
+        "apply",
+        "\
+  duramen apply -f cluster.yaml --dry-run      print the plan
+  duramen apply -f teams/                      all files of a directory
+  duramen apply -f teams/ --prune --yes        also delete what the files no longer declare
+  duramen apply -f teams/ --prune --check      exit with 3 if the cluster has drifted",
+    ),
+    (
+        "export",
+        "\
+  duramen export > cluster.yaml
+  duramen export 'payments.*' > payments.yaml",
+    ),
+    (
+        "limit",
+        "\
+  duramen limit set 'payments.*' --topics-max 50 --partitions-max 500
+  duramen limit set '*' --replication-factor-min 3
+  duramen limit set 'ledger.*' --deletion-protection
+  duramen limit list
+  duramen limit delete 'payments.*'",
+    ),
+    (
         "quota",
         "\
   duramen quota set alice --write-bytes 1MiB --read-bytes 4MiB

@@ -14,18 +14,9 @@ const GROUPS: &[(&str, &[&str])] = &[
     ),
     (
         "Operations",
-        &[
-            "cluster",
-            "node",
-            "partition",
-            "config",
-            "quota",
-            "backup",
-            "restore",
-            "recover",
-            "mirror",
-        ],
+        &["cluster", "node", "partition", "config", "backup", "restore", "recover", "mirror"],
     ),
+    ("Sharing a cluster", &["apply", "export", "limit", "quota"]),
     ("Security", &["tls", "user", "token", "acl", "audit"]),
     (
         "Troubleshooting and testing",

@@ -21,9 +21,9 @@ mod tests;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use duramen_commands::support::{path, stdout};
 use duramen_commands::{
-    Failure, FailureClass, acl, actor, alerts, audit, cluster, config, crash, describe, dns,
-    explain, fault, getservers, group, health, log, man, mcp, node, partition, plugin, ps, quota,
-    schema, service, tap, tls, token, top, topic, transaction, user, version,
+    Failure, FailureClass, acl, actor, alerts, apply, audit, cluster, config, crash, describe, dns,
+    explain, export, fault, getservers, group, health, limit, log, man, mcp, node, partition,
+    plugin, ps, quota, schema, service, tap, tls, token, top, topic, transaction, user, version,
 };
 use duramen_data_commands::{bench, consume, keys, produce, queue};
 use duramen_model::escape;
@@ -38,8 +38,8 @@ use std::process::ExitCode;
 #[command(args_conflicts_with_subcommands = true, args_override_self = true)]
 #[command(override_usage = "duramen [COMMAND] [--help] [--version]")]
 #[command(
-    after_help = "Exit codes: 0 ok, 1 failed while running, 2 wrong usage, 64 bad input, 65 \
-                  conflict, 66 no such key, 69 node unreachable, 73 data directory in use or cannot be \
+    after_help = "Exit codes: 0 ok, 1 failed while running, 2 wrong usage, 3 drift, 64 bad input, \
+                  65 conflict, 66 no such key, 69 node unreachable, 73 data directory in use or cannot be \
                   created, 74 input or output failed, 75 try again, 77 not permitted, 78 configuration, \
                   130 and 143 a signal."
 )]
@@ -169,6 +169,12 @@ enum Command {
     User(user::UserArgs),
     /// Limit the bytes per second of users and of replica copies.
     Quota(quota::QuotaArgs),
+    /// Limit the topics that a prefix of names may have.
+    Limit(limit::LimitArgs),
+    /// Make topics, users, ACLs, quotas and limits match files.
+    Apply(apply::ApplyArgs),
+    /// Print the cluster's topics, users and more as a file for apply.
+    Export(export::ExportArgs),
     /// Create access tokens, and the keys that sign and verify them.
     Token(token::TokenCommandArgs),
     /// Show and verify the audit log of denials and admin actions.
@@ -291,6 +297,9 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         Some(Command::Acl(args)) => acl::run(args),
         Some(Command::User(args)) => user::run(args),
         Some(Command::Quota(args)) => quota::run(args),
+        Some(Command::Limit(args)) => limit::run(args),
+        Some(Command::Apply(args)) => apply::run(args),
+        Some(Command::Export(args)) => export::run(args),
         Some(Command::Token(args)) => token::run(args),
         Some(Command::Audit(args)) => audit::run(args),
         Some(Command::Node(args)) => node::run(args),

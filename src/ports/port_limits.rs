@@ -55,10 +55,25 @@ pub fn http(settings: &Settings) -> HttpLimits {
     }
 }
 
+/// Returns the settings that apply to a topic unless it has its own.
+pub fn topic_defaults(settings: &Settings) -> TopicDefaults {
+    let Settings { kafka, log, .. } = settings;
+    TopicDefaults {
+        retention_age: log.retention_age,
+        retention_bytes: log.retention_bytes.map(ByteSize::bytes),
+        segment_bytes: log.segment_bytes_max.bytes(),
+        segment_age: log.segment_age_max,
+        batch_bytes_max: log.batch_bytes_max.bytes(),
+        durability: log.durability.to_string(),
+        has_store: settings.store.url.is_some(),
+        enforces_ranges: kafka.reject_out_of_range_configs,
+    }
+}
+
 /// Builds the Kafka port's limits from the settings. The request memory budget is not shared with other ports, and the
 /// advertised address is left unset.
 pub fn kafka(settings: &Settings) -> KafkaLimits {
-    let Settings { kafka, rpc, admission, tls, shutdown, cluster, log, .. } = settings;
+    let Settings { kafka, rpc, admission, tls, shutdown, cluster, .. } = settings;
     KafkaLimits {
         connections_max: match kafka.connections_max {
             // A node has chosen its limit at startup, so only a lone front end sees 0.
@@ -79,16 +94,7 @@ pub fn kafka(settings: &Settings) -> KafkaLimits {
         partitions: kafka.num_partitions,
         replication_factor: cluster.replication_factor,
         rejects_late_end_txn: kafka.reject_late_end_txn,
-        defaults: TopicDefaults {
-            retention_age: log.retention_age,
-            retention_bytes: log.retention_bytes.map(ByteSize::bytes),
-            segment_bytes: log.segment_bytes_max.bytes(),
-            segment_age: log.segment_age_max,
-            batch_bytes_max: log.batch_bytes_max.bytes(),
-            durability: log.durability.to_string(),
-            has_store: settings.store.url.is_some(),
-            enforces_ranges: kafka.reject_out_of_range_configs,
-        },
+        defaults: topic_defaults(settings),
         data_dir: std::path::absolute(&settings.data_dir)
             .unwrap_or_else(|_| settings.data_dir.clone())
             .display()

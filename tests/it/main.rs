@@ -44,6 +44,7 @@ mod journal;
 mod keys;
 mod kill_then_power_cut;
 mod log_lines;
+mod manifests;
 mod mcp;
 mod memory;
 mod mirror;

@@ -112,6 +112,12 @@ calls! {
     delete_quota(DeleteQuotaRequest) -> DeleteQuotaResponse;
     /// Lists the quotas.
     list_quotas(ListQuotasRequest) -> ListQuotasResponse;
+    /// Replaces the limits on the topics whose names have a prefix.
+    set_limits(PrefixLimits) -> PrefixLimits;
+    /// Deletes the limits of a prefix.
+    delete_limits(DeleteLimitsRequest) -> DeleteLimitsResponse;
+    /// Lists the limits of prefixes, with their usage.
+    list_limits(ListLimitsRequest) -> ListLimitsResponse;
     /// Registers an address of a service for a limited time.
     register_service(RegisterServiceRequest) -> RegisterServiceResponse;
     /// Deregisters one address of a service, or all its addresses.

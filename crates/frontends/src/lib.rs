@@ -16,3 +16,5 @@ pub mod http;
 pub mod kafka;
 mod keys;
 mod queue;
+
+pub use queue::{namespace_name, shard_count};

@@ -82,6 +82,10 @@ detailed_reasons! {
     NodeNameTaken = "NODE_NAME_TAKEN",
     /// The node has not been able to fetch the key of the client's token from the identity provider.
     ProviderKey = "PROVIDER_KEY",
+    /// The change would break a limit of a prefix that the topic's name has.
+    PrefixLimit = "PREFIX_LIMIT",
+    /// The prefix has no limits.
+    UnknownLimit = "UNKNOWN_LIMIT",
 }
 
 impl DetailedReason {

@@ -73,6 +73,8 @@ pub enum Feature {
     RestoreUnfill,
     /// The topics that nodes create for themselves fit into a cluster that has its maximum of partitions.
     InternalReserve,
+    /// Limits on the topics whose names have a given prefix.
+    PrefixLimits,
 }
 
 impl Feature {
@@ -105,7 +107,8 @@ impl Feature {
             | Self::FactorFollowsMoves
             | Self::DirectoryTokens
             | Self::RestoreUnfill
-            | Self::InternalReserve => 18,
+            | Self::InternalReserve
+            | Self::PrefixLimits => 18,
         }
     }
 

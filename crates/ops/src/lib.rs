@@ -15,3 +15,4 @@ pub mod settings;
 pub mod signals;
 pub mod suggest;
 pub mod telemetry;
+pub mod yaml;

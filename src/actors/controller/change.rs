@@ -296,6 +296,8 @@ impl Control {
             commands.iter().try_for_each(|command| catalogue.check_protocol(command))?;
             commands.iter().try_for_each(|command| self.check_case_conflict(command))?;
             commands.iter().try_for_each(|command| catalogue.check_copies_min(command))?;
+            // Applying checks this again. Clients retry in loops, so keep what is bound to fail out of the log.
+            commands.iter().try_for_each(|command| catalogue.check_limits(command))?;
         }
         let snapshot = self.snapshot(&catalogue);
         let never_replicated = self.never_replicated_nodes();

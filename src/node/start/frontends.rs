@@ -127,10 +127,7 @@ impl NodeStartupDeps {
                 Some(_) => topic_settings::to_catalogue_value,
                 None => topic_settings::without_store,
             },
-            default_retention: (
-                self.settings.log.retention_age,
-                self.settings.log.retention_bytes.map(|size| size.bytes()),
-            ),
+            topic_defaults: crate::ports::port_limits::topic_defaults(&self.settings),
             plugins: Arc::new(
                 plugins.programs.0.keys().chain(plugins.servers.0.keys()).cloned().collect(),
             ),

@@ -20,6 +20,7 @@ mod input;
 mod journal;
 mod kafka;
 mod log;
+mod manifest;
 mod pattern;
 mod peer;
 mod policy;
@@ -170,10 +171,18 @@ pub const TARGETS: &[Target] = &[
         memory_per_byte: 2 * KIB,
     },
     Target {
+        name: "manifest",
+        run: manifest::run,
+        seeds: manifest::seeds,
+        // The memory limit allows for YAML aliases.
+        memory_bytes: 64 * MIB,
+        memory_per_byte: 4 * KIB,
+    },
+    Target {
         name: "settings",
         run: settings::run,
         seeds: settings::seeds,
-        // The memory limit allows for YAML aliases, which the parser may expand to as many as 100,000 YAML nodes.
+        // The memory limit allows for YAML aliases, which the parser may expand to as many as 500,000 YAML nodes.
         memory_bytes: 64 * MIB,
         memory_per_byte: 4 * KIB,
     },

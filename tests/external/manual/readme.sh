@@ -24,7 +24,7 @@ find_program
 
 typed_pages=(
   README.md docs/start/getting-started.md docs/build/{clients,files,queue,schemas,keys}.md
-  docs/operate/{production,backup,rotate-ca,zones}.md docs/extras/proglog.md
+  docs/operate/{production,backup,rotate-ca,teams,zones}.md docs/extras/proglog.md
 )
 
 # The pages make this environment. It is kept, and installed before the network is left.
@@ -326,9 +326,10 @@ block() { # KIND FILE
       done <"$2"
       one "$command" expected ;;
     sh) while IFS= read -r line; do one "$line" expected; done <"$2" ;;
-    # A program, to be saved under the name in its first line.
-    python)
+    # A program or a manifest, to be saved under the name in its first line.
+    python | yaml)
       line=$(sed -n '1s/^# //p' "$2")
+      [[ $1 = python || $line == *.yaml ]] || return 0
       mkdir -p "$(dirname "$line")" && cp "$2" "$line" ;;
   esac
   timed $(($(date +%s%3N) - began_ms))

@@ -53,6 +53,10 @@ impl Admin {
         outcome(self.ask(5, &request.with_validate_only(is_trial)).topics[0].error_code)
     }
 
+    pub fn try_create_named(self, name: &str, is_trial: bool) -> Result<(), Code> {
+        self.try_create(creatable(name, ""), is_trial)
+    }
+
     pub fn create(self, name: &str, settings: &str) {
         self.try_create(creatable(name, settings), false).unwrap();
     }

@@ -1,7 +1,9 @@
 //! The kinds of action, and how each is taken.
 
 use super::tracked_topic::{self, TrackedTopic};
-use super::{apply_change, certificates, eventually, maintenance, moves, nodes, unless_it_is_gone};
+use super::{
+    apply_change, certificates, eventually, limits, maintenance, moves, nodes, unless_it_is_gone,
+};
 use crate::cluster::{ANSWER_MAX, Cluster};
 use crate::plan::{Shape, pick};
 use crate::workloads::Kind;
@@ -16,7 +18,7 @@ use tokio::time::timeout;
 pub const GROWING_TOPICS: [&str; 6] =
     ["records", "tiered", "pipelined", "shared", "work", "job-results"];
 /// The topics with these prefixes must keep the shape that their owners gave them.
-const RESERVED_PREFIXES: [&str; 2] = ["probe", tracked_topic::PREFIX];
+const RESERVED_PREFIXES: [&str; 3] = ["probe", tracked_topic::PREFIX, limits::PREFIX];
 const USUAL_FACTOR: u32 = 3;
 /// Nodes account every request against this quota, but no client reaches it.
 const QUOTA_BYTES_PER_SECOND: u64 = 1 << 30;
@@ -37,10 +39,11 @@ pub enum Action {
     MovePartitions,
     CancelLeave,
     Maintenance,
+    LimitPrefix,
 }
 
 impl Action {
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::ChangeSettings,
         Self::ChangeQuotas,
         Self::RenewCertificates,
@@ -55,6 +58,7 @@ impl Action {
         Self::MovePartitions,
         Self::CancelLeave,
         Self::Maintenance,
+        Self::LimitPrefix,
     ];
 
     pub fn name(self) -> String {
@@ -106,6 +110,7 @@ impl Action {
             Self::MovePartitions => moves::move_partitions(cluster, &topic.name(), chance).await,
             Self::CancelLeave => moves::cancel_leave(cluster, chance).await,
             Self::Maintenance => maintenance::restart_one_node(cluster, chance).await,
+            Self::LimitPrefix => limits::race_for_topics(cluster).await,
             Self::AddAndRemoveNode => {
                 let _topology = cluster.topology.lock().await;
                 let node = nodes::join(cluster).await;

@@ -5,6 +5,7 @@
 
 mod actions;
 mod certificates;
+mod limits;
 pub mod maintenance;
 pub mod moves;
 pub mod nodes;

@@ -12,6 +12,7 @@ pub use admin::{AdminService, BackupAndRestoreApis};
 use admin::{RecoveriesService, RestoresService};
 use duramen_api::groups::GroupsApi;
 use duramen_client::wire::pb::duramen::v1::admin_server::AdminServer;
+use duramen_client::wire::pb::duramen::v1::manifests_server::ManifestsServer;
 use duramen_client::wire::pb::duramen::v1::observe_server::ObserveServer;
 use duramen_client::wire::pb::duramen::v1::placement_server::PlacementServer;
 use duramen_client::wire::pb::duramen::v1::recoveries_server::RecoveriesServer;
@@ -48,6 +49,7 @@ impl AdminServices for GrpcServices {
             RestoresService { admin: self.admin.clone(), groups: Arc::clone(&self.groups) };
         let mut services = vec![
             BoxedService::new(AdminServer::new(self.admin.clone().with_drain(drain))),
+            BoxedService::new(ManifestsServer::new(self.admin.clone())),
             BoxedService::new(PlacementServer::new(self.admin.clone())),
             BoxedService::new(RestoresServer::new(restores)),
             BoxedService::new(RecoveriesServer::new(RecoveriesService(self.admin.clone()))),

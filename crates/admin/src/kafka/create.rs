@@ -2,7 +2,8 @@
 
 use super::configs::{ConfigEdit, TopicSettingsWithDefaults};
 use super::topics::{
-    Deadline, NAMED_TWICE, check_may_change, deadline_of, topic_error_to_kafka, until_current,
+    Deadline, NAMED_TWICE, check_may_change, check_trial, deadline_of, topic_error_to_kafka,
+    until_current,
 };
 use duramen_api::control::ControlError;
 use duramen_cluster::peers::router::change_concurrently;
@@ -216,7 +217,7 @@ async fn place_partitions(
     known
         .map_err(|rejection| (Code::PolicyViolation, format!("named replicas are {rejection}")))?;
     if is_trial {
-        return Ok(());
+        return check_trial(session, &command);
     }
     let names_nodes =
         matches!(command, Command::CreateTopicOn { .. } | Command::AddPartitionsOn { .. });

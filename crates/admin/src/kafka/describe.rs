@@ -144,12 +144,12 @@ async fn alter(
                        `duramen topic alter`";
         return Err((Code::PolicyViolation, message.into()));
     }
-    if is_trial {
-        return Ok(());
-    }
     let partitions = None;
     let replication_factor = None;
     let command = Command::AlterTopic { name: topic, partitions, replication_factor, settings };
+    if is_trial {
+        return super::topics::check_trial(session, &command);
+    }
     let changed = session.change(command).await;
     changed.map_err(|error| (control_error_code(&error), error.to_string()))
 }

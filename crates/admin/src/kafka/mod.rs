@@ -12,6 +12,7 @@ mod topics;
 mod users;
 
 pub use configs::imported_settings;
+pub(crate) use configs::{native_name, native_settings, show_age, show_size};
 
 use duramen_frontends::kafka::admin::{
     FatalRequestError, KafkaApiSpec, KafkaRequest, KafkaResponseFuture, KafkaSession,

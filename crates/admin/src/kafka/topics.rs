@@ -7,6 +7,7 @@ use duramen_frontends::kafka::admin::{
     Code, KafkaError, KafkaSession, code_and_text, control_error_code, denial_error_code,
 };
 use duramen_metadata::access::Action;
+use duramen_metadata::cluster::Command;
 use duramen_model::TopicName;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
@@ -52,6 +53,14 @@ pub fn check_may_change(
         return Err((Code::TopicAuthorizationFailed, message.into()));
     }
     TopicName::new(topic).map_err(|error| (Code::InvalidTopicException, error.to_string()))
+}
+
+/// Makes the controller's checks for the command of a `validate_only` request, which never reaches the controller.
+pub fn check_trial(session: &KafkaSession, command: &Command) -> Result<(), KafkaError> {
+    let catalogue = session.app.control.catalogue_with_restoring();
+    let checked =
+        catalogue.check_copies_min(command).and_then(|()| catalogue.check_limits(command));
+    checked.map_err(|rejection| topic_error_to_kafka(&rejection.into()))
 }
 
 /// Waits briefly for this node's catalogue to catch up, and fails if it does not. Right after the node starts, its

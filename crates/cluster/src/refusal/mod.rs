@@ -82,6 +82,10 @@ impl Refusal {
         }
     }
 
+    pub fn has_reason(&self, reason: DetailedReason) -> bool {
+        self.detailed_reason == Some(reason)
+    }
+
     /// Sets the detailed reason.
     #[must_use]
     pub fn with_detailed_reason(self, reason: DetailedReason) -> Self {

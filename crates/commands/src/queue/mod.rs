@@ -17,7 +17,7 @@ use serde::Serialize;
 use std::time::Duration;
 
 /// The maximum time to spend finding a reachable node.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A queue within its namespace.
 #[derive(Debug, Clone)]

@@ -96,6 +96,9 @@ pub fn admin_failure(error: ClientError) -> Failure {
         Some(Code::AlreadyExists) => Failure { class: FailureClass::BadInput, ..failure }
             .advice("`duramen topic describe NAME` shows it, `duramen topic alter` changes it"),
         Some(Code::InvalidArgument) => failure.advice("see also --help"),
+        _ if failure.has_reason(DetailedReason::PrefixLimit) => {
+            failure.advice("`duramen limit list` shows the limits, and how much of them is used")
+        }
         Some(Code::FailedPrecondition) => {
             failure.advice("`duramen cluster status` shows the reason")
         }

@@ -21,6 +21,8 @@ const PROVIDER_KEY_ADVICE: &str =
 pub enum FailureClass {
     /// Exit code 1: a general failure at run time.
     Runtime,
+    /// Exit code 3: `apply --check` has found that the cluster differs from its files.
+    Drift,
     /// Exit code 64: the input is invalid.
     BadInput,
     /// Exit code 65: a conditional write was rejected because its condition does not hold.
@@ -48,6 +50,7 @@ impl FailureClass {
     pub const fn code(self) -> u8 {
         match self {
             Self::Runtime => 1,
+            Self::Drift => 3,
             Self::BadInput => 64,
             Self::Conflict => 65,
             Self::NoSuchKey => 66,

@@ -97,6 +97,9 @@ pub const METHODS: &[Method] = &[
     row("duramen.v1.Admin/SetQuota", Cluster(Admin)).label("set_quota"),
     row("duramen.v1.Admin/DeleteQuota", Cluster(Admin)).label("delete_quota"),
     row("duramen.v1.Admin/ListQuotas", Cluster(Describe)).label("list_quotas"),
+    row("duramen.v1.Admin/SetLimits", Cluster(Admin)).label("set_limits"),
+    row("duramen.v1.Admin/DeleteLimits", Cluster(Admin)).label("delete_limits"),
+    row("duramen.v1.Admin/ListLimits", Authenticated).label("list_limits"),
     row("duramen.v1.Admin/RegisterService", Topic(Produce)).label("register_service").forwarded(AsNode),
     row("duramen.v1.Admin/DeregisterService", Topic(Produce)).label("deregister_service").forwarded(AsNode),
     row("duramen.v1.Admin/ListServices", Topic(Describe)).label("list_services").forwarded(AsNode),
@@ -137,6 +140,9 @@ pub const METHODS: &[Method] = &[
     row("duramen.v1.Keys/GetKeys", Topic(Consume)).label("get_keys").forwarded(AsClient).fixed_size_read(),
     // A conditional put also requires `consume`.
     row("duramen.v1.Keys/PutKey", Topic(Produce)).label("put_key").forwarded(AsClient),
+    // The handlers check the permission for each object.
+    row("duramen.v1.Manifests/Plan", Authenticated).label("plan_manifest"),
+    row("duramen.v1.Manifests/Export", Authenticated).label("export_manifest"),
     row("duramen.v1.Placement/MovePartition", Cluster(Admin)).label("move_partition"),
     row("duramen.v1.Placement/CancelMove", Cluster(Admin)).label("cancel_move"),
     row("duramen.v1.Placement/ReleasePartition", Cluster(Admin)).label("release_partition"),
@@ -300,6 +306,7 @@ mod tests {
                 "Transactions/",
                 "Schemas/",
                 "Keys/",
+                "Manifests/",
                 "Placement/",
                 "Restores/",
                 "Recoveries/",

@@ -8,6 +8,7 @@ use duramen_api::queue::{
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_cluster::refusal::Refusal;
 use duramen_model::Payload;
+use duramen_model::TopicName;
 use pb::settled_message::Verdict as PbVerdict;
 use std::time::Duration;
 
@@ -157,6 +158,20 @@ pub fn parse_settlement(message: &pb::SettledMessage) -> Result<SettleMessageReq
         produce: None,
         error,
     })
+}
+
+pub fn namespace_name(text: &str) -> Result<TopicName, Refusal> {
+    let name = TopicName::new(text).map_err(|_| {
+        Refusal::invalid(
+            "a namespace's name must have 1 to 249 of the characters A-Z a-z 0-9 . _ -",
+        )
+    })?;
+    if text.parse::<u32>().is_ok() {
+        return Err(Refusal::invalid(
+            "a namespace's name must not be a number, because numbers are namespace ids",
+        ));
+    }
+    Ok(name)
 }
 
 pub fn shard_count(shards: u32) -> Result<u32, Refusal> {

@@ -14,13 +14,13 @@ mod slow_shards;
 mod spread;
 mod stream;
 
+pub use convert::{namespace_name, shard_count};
 pub use merge::CrossShardDequeueState;
 pub use remote_shard::requested_shard;
 
 use bytes::Bytes;
 use convert::{
-    parse_settlement, shard_count, size, time, too_many, validate_messages, warnings,
-    wire_namespace,
+    parse_settlement, size, time, too_many, validate_messages, warnings, wire_namespace,
 };
 use duramen_api::current_topic::ResolveTopicError;
 use duramen_api::queue::{
@@ -34,7 +34,7 @@ use duramen_cluster::peers::router::at_leaders;
 use duramen_cluster::refusal::Refusal;
 use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_metadata::access::Action;
-use duramen_model::{Clock, DetailedReason, Payload, TopicName};
+use duramen_model::{Clock, DetailedReason, Payload};
 use duramen_net::authenticator::{CachedPermissions, CallerAuthorizer};
 use duramen_net::drain::GracefulShutdownSignal;
 use duramen_net::per_thread::PerThread;
@@ -162,16 +162,7 @@ impl QueueRouter {
     ) -> Result<pb::Namespace, Refusal> {
         let auth = client.auth();
         auth.check(Action::Create, &request.name)?;
-        let name = TopicName::new(&request.name).map_err(|_| {
-            Refusal::invalid(
-                "a namespace's name must have 1 to 249 of the characters A-Z a-z 0-9 . _ -",
-            )
-        })?;
-        if name.as_str().parse::<u32>().is_ok() {
-            return Err(Refusal::invalid(
-                "a namespace's name must not be a number, because numbers are namespace ids",
-            ));
-        }
+        let name = namespace_name(&request.name)?;
         let shards = shard_count(request.shards.max(1))?;
         let what = format!("create the namespace {name}");
         let created = self.queue.create_namespace(name, shards, auth.on_behalf()).await;

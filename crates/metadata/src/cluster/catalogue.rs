@@ -1,6 +1,7 @@
 //! The catalogue: the cluster metadata that the controller's Raft group replicates. Every node has a full copy.
 
 use super::access::Access;
+use super::limits::LimitsByPrefix;
 use super::overrides::PlacementOverrides;
 use super::quotas::UserQuotas;
 use super::recovery::Recoveries;
@@ -41,6 +42,7 @@ pub struct Catalogue {
     /// The users who authenticate with a password.
     pub users: Arc<Users>,
     pub quotas: Arc<UserQuotas>,
+    pub limits: Arc<LimitsByPrefix>,
     pub revocations: Arc<Revocations>,
     /// The rate at which each node may copy records for new and lagging replicas.
     pub copy_bytes_per_second: Option<NonZeroU64>,

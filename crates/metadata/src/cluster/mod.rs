@@ -14,6 +14,7 @@ mod hidden_settings;
 mod insync;
 mod internal_topics;
 pub mod kafka_ranges;
+mod limits;
 pub mod options;
 pub mod overrides;
 mod placement;
@@ -53,6 +54,7 @@ pub use hidden_settings::is_hidden_setting;
 pub use insync::acknowledged_copies;
 pub use internal_topics::INTERNAL_REPLICATION_MIN;
 pub use internal_topics::{GROUPS_SERVICE, QUEUE_SERVICE, TRANSACTIONS_SERVICE};
+pub use limits::{LimitsByPrefix, PrefixUsage, TopicLimits};
 pub use placement::{CLUSTER_NODES_MAX, CONTROLLER_VOTERS_MAX, lost_without};
 pub use quotas::{
     ANONYMOUS_USER, ByteRates, Flow, QUOTAS_MAX, QuotaChange, RateChange, UserQuotas,

@@ -2,6 +2,7 @@
 
 use super::catalogue::Catalogue;
 use super::command::Rejection;
+use super::limits::TopicLimits;
 use super::overrides::{PlacementChange, PlacementOverrides};
 use super::recovery::{Recoveries, RecoveryStep};
 use super::revocations::RevocationList;
@@ -31,6 +32,11 @@ pub enum OptionChange {
         partition: u32,
         gaps: Vec<Range<Offset>>,
     },
+    /// Replaces or removes the limits of the topics whose names have this prefix.
+    Limits {
+        prefix: String,
+        limits: Option<TopicLimits>,
+    },
 }
 
 impl Catalogue {
@@ -41,6 +47,7 @@ impl Catalogue {
                 replace(&mut self.copy_bytes_per_second, *rate) != *rate
             }
             OptionChange::Revocation(list) => Arc::make_mut(&mut self.revocations).add(list)?,
+            OptionChange::Limits { prefix, limits } => self.set_limits(prefix, *limits)?,
             OptionChange::DirectoryToken(node, token) => {
                 self.expect_node(*node)?;
                 let stored = self.directory_tokens.entry(*node).or_default();
@@ -106,6 +113,7 @@ impl OptionChange {
             }
             Self::DirectoryToken(..) => catalogue.check_stores("a token", Feature::DirectoryTokens),
             Self::RestoredGaps { .. } => catalogue.check_stores("a gap", Feature::RestoredGaps),
+            Self::Limits { .. } => catalogue.check_stores("limits", Feature::PrefixLimits),
             Self::Recovery(_) => Recoveries::check_protocol(catalogue),
             Self::Revocation(_) => {
                 catalogue.check_stores("a revocation list", Feature::SharedRevocations)
@@ -118,6 +126,10 @@ impl OptionChange {
         match self {
             Self::CopyRate(Some(rate)) => format!("quota for copies: {rate} bytes per second"),
             Self::CopyRate(None) => "quota for copies: delete".into(),
+            Self::Limits { prefix, limits: None } => format!("limits of {prefix}*: delete"),
+            Self::Limits { prefix, limits: Some(limits) } => {
+                format!("limits of {prefix}*: {}", serde_json::json!(limits))
+            }
             Self::Placement(change) => change.describe(catalogue),
             Self::Recovery(step) => step.describe(catalogue),
             Self::RestoredGaps { topic, partition, .. } => {

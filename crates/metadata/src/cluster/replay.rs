@@ -161,7 +161,10 @@ impl Catalogue {
     }
 
     /// Authorizes and applies a change. A rejected change has no effect.
-    fn apply_change(&mut self, record: &CatalogueRecord) -> Result<Outcome, Rejection> {
+    ///
+    /// # Errors
+    /// Returns the reason why the change is rejected.
+    pub fn apply_change(&mut self, record: &CatalogueRecord) -> Result<Outcome, Rejection> {
         if let CatalogueRecord::Command { command, absent, by } = record {
             by.iter()
                 .try_for_each(|by| self.access.authorize_command(by, command, self.protocol))?;

@@ -4,6 +4,7 @@
 use super::access::Access;
 use super::catalogue::{Catalogue, GroupMembers, Node, Topic, TopicSettings};
 use super::command::Command;
+use super::limits::LimitsByPrefix;
 use super::overrides::PlacementOverrides;
 use super::quotas::UserQuotas;
 use super::recovery::Recoveries;
@@ -60,6 +61,8 @@ struct StoredOptions {
     revocations: Arc<Revocations>,
     #[serde(default, skip_serializing_if = "is_default")]
     directory_tokens: BTreeMap<NodeId, DirectoryToken>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    limits: Arc<LimitsByPrefix>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -79,6 +82,7 @@ impl Catalogue {
             access,
             users,
             quotas,
+            limits,
             revocations,
             copy_bytes_per_second,
             overrides,
@@ -101,6 +105,7 @@ impl Catalogue {
             recoveries,
             revocations,
             directory_tokens,
+            limits,
         };
         let Users { generation, seed, by_name } = Arc::unwrap_or_clone(users);
         let users = StoredUsers { generation, seed, by_name, quotas, options };
@@ -130,6 +135,7 @@ impl Catalogue {
             access: stored.access,
             users: Arc::new(Users { generation, seed, by_name }),
             quotas,
+            limits: options.limits,
             revocations: options.revocations,
             copy_bytes_per_second: options.copy_bytes_per_second,
             overrides: options.overrides,

@@ -7,7 +7,7 @@ use duramen_model::{GroupId, TopicId, TopicName};
 use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 use std::borrow::Borrow;
-use std::ops::{Deref, DerefMut, Index};
+use std::ops::{Bound, Deref, DerefMut, Index};
 use std::sync::Arc;
 
 /// The topics of a cluster, in the order of their names.
@@ -56,6 +56,13 @@ impl TopicTable {
 
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&TopicName, &Topic)> {
         self.by_name.iter().map(|(name, topic)| (name, &**topic))
+    }
+
+    /// Returns the topics whose names begin with `prefix`.
+    pub fn with_prefix(&self, prefix: &str) -> impl Iterator<Item = (&TopicName, &Topic)> {
+        let from = self.by_name.range::<_, str>((Bound::Included(prefix), Bound::Unbounded));
+        let found = from.take_while(move |(name, _)| name.as_str().starts_with(prefix));
+        found.map(|(name, topic)| (name, &**topic))
     }
 
     pub fn keys(&self) -> impl DoubleEndedIterator<Item = &TopicName> {

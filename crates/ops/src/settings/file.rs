@@ -3,7 +3,10 @@
 
 use super::error::SettingProblem;
 use super::fields::FIELDS;
-use saphyr::{LoadableYamlNode, MarkedYaml, Scalar, YamlData};
+use crate::yaml::{YamlError, invisible_character_hint, read_documents};
+use serde::de::{MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+use std::fmt;
 use std::path::Path;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -41,25 +44,7 @@ pub fn read(file: &Path, text: &str) -> Result<Vec<ConfigFileEntry>, SettingProb
         ending.eq_ignore_ascii_case("yaml") || ending.eq_ignore_ascii_case("yml")
     });
     let read = if is_yaml { from_yaml(text) } else { from_toml(text) };
-    read.map_err(|(line, mut message)| {
-        // The YAML parser may notice such a character only in a later line.
-        let lines = (1..=line).zip(text.lines());
-        message.extend(lines.filter_map(invisible_character_hint).last());
-        SettingProblem::Syntax { file: file.to_owned(), line, message }
-    })
-}
-
-/// Points out a character that looks like a space or like nothing. Text that was copied from a web page often has one.
-fn invisible_character_hint((number, line): (usize, &str)) -> Option<String> {
-    let is_zero_width = |c: char| matches!(c, '\u{200b}'..='\u{200f}' | '\u{2060}');
-    let is_invisible = |c: char| is_zero_width(c) || (c.is_whitespace() && !c.is_ascii());
-    let (index, character) = line.chars().enumerate().find(|(_, c)| is_invisible(*c))?;
-    Some(format!(
-        "; line {number}, column {} has the invisible character U+{:04X}: delete it, or type an \
-         ordinary space",
-        index + 1,
-        u32::from(character)
-    ))
+    read.map_err(|(line, message)| SettingProblem::Syntax { file: file.to_owned(), line, message })
 }
 
 /// Returns whether `key` names a known section. Only known sections are flattened into their keys, so that an unknown
@@ -76,7 +61,8 @@ fn from_toml(text: &str) -> Result<Vec<ConfigFileEntry>, (usize, String)> {
     let line_of = |at: usize| 1 + text[..at.min(text.len())].matches('\n').count();
     let table = DeTable::parse(text).map_err(|error| {
         let at = error.span().map_or(0, |span| span.start);
-        (line_of(at), error.message().to_owned())
+        let line = line_of(at);
+        (line, error.message().to_owned() + invisible_character_hint(text, line).as_str())
     })?;
     let mut found = Vec::new();
     flatten_toml("", table.get_ref(), &line_of, &mut found);
@@ -114,76 +100,104 @@ fn flatten_toml(
     }
 }
 
-/// The maximum number of indentation and nesting characters at the start of a YAML line. The limit prevents a stack
-/// overflow, because dropping a parsed document recurses once per nesting level. Valid settings need only a few levels.
-const YAML_DEPTH_MAX: usize = 100;
+/// A YAML node. Null, which means that no value is given, is `None` wherever a node stands.
+enum YamlNode {
+    Mapping(Vec<(serde_saphyr::Spanned<String>, Option<YamlNode>)>),
+    Value(ConfigFileValue),
+}
 
 fn from_yaml(text: &str) -> Result<Vec<ConfigFileEntry>, (usize, String)> {
-    let depth_of = |line: &str| line.bytes().take_while(|byte| b" -?:".contains(byte)).count();
-    if let Some(line) = text.lines().position(|line| depth_of(line) > YAML_DEPTH_MAX) {
-        return Err((line + 1, "nested deeper than any setting".into()));
-    }
-    let documents = MarkedYaml::load_from_str(text)
-        .map_err(|error| (error.marker().line(), error.info().to_owned()))?;
+    let documents = read_documents::<serde_saphyr::Spanned<YamlNode>>(text);
+    let mut documents =
+        documents.map_err(|YamlError { line, message }| (line, message))?.into_iter();
     let mut found = Vec::new();
-    match documents.as_slice() {
-        [] => {}
-        [document] => flatten_yaml("", document, &mut found)?,
-        [_, second, ..] => {
-            return Err((second.span.start.line(), "a second document is not allowed".into()));
-        }
+    // A file with nothing but comments is valid and empty.
+    let Some(document) = documents.next() else { return Ok(found) };
+    if let Some(second) = documents.next() {
+        return Err((second.defined.line() as usize, "a second document is not allowed".into()));
     }
+    let YamlNode::Mapping(mapping) = document.value else {
+        let line = document.defined.line() as usize;
+        return Err((
+            line,
+            format!("expected keys with values{}", invisible_character_hint(text, line)),
+        ));
+    };
+    flatten_yaml("", mapping, &mut found);
     Ok(found)
 }
 
 fn flatten_yaml(
     prefix: &str,
-    node: &MarkedYaml<'_>,
+    mapping: Vec<(serde_saphyr::Spanned<String>, Option<YamlNode>)>,
     found: &mut Vec<ConfigFileEntry>,
-) -> Result<(), (usize, String)> {
-    let YamlData::Mapping(mapping) = &node.data else {
-        // A file with nothing but comments is valid and empty.
-        let is_empty = matches!(&node.data, YamlData::Value(Scalar::Null));
-        let wrong = (node.span.start.line(), "expected keys with values".to_owned());
-        return if is_empty { Ok(()) } else { Err(wrong) };
-    };
-    for (name, value) in mapping {
-        let line = name.span.start.line();
-        let YamlData::Value(Scalar::String(name)) = &name.data else {
-            return Err((line, "a key must be a string".into()));
-        };
-        let key = dotted(prefix, name);
-        let value = match &value.data {
-            YamlData::Mapping(_) if is_section(&key) => {
-                flatten_yaml(&key, value, found)?;
+) {
+    for (name, node) in mapping {
+        let key = dotted(prefix, &name.value);
+        let value = match node {
+            None => continue,
+            Some(YamlNode::Mapping(inner)) if is_section(&key) => {
+                flatten_yaml(&key, inner, found);
                 continue;
             }
-            // In YAML, null means that no value is given.
-            YamlData::Value(Scalar::Null) => continue,
-            YamlData::Value(scalar) => of_scalar(scalar),
-            YamlData::Sequence(parts) => {
-                let texts = parts.iter().map(|part| match &part.data {
-                    YamlData::Value(Scalar::String(text)) => Some(text.to_string()),
-                    _ => None,
-                });
-                texts
-                    .collect::<Option<_>>()
-                    .map_or(ConfigFileValue::Other("sequence"), ConfigFileValue::List)
-            }
-            _ => ConfigFileValue::Other("mapping"),
+            Some(YamlNode::Mapping(_)) => ConfigFileValue::Other("mapping"),
+            Some(YamlNode::Value(value)) => value,
         };
-        found.push(ConfigFileEntry { key, line, value });
+        found.push(ConfigFileEntry { key, line: name.defined.line() as usize, value });
     }
-    Ok(())
 }
 
-fn of_scalar(scalar: &Scalar<'_>) -> ConfigFileValue {
-    match scalar {
-        Scalar::Null => ConfigFileValue::Other("null"),
-        Scalar::Boolean(truth) => ConfigFileValue::Boolean(*truth),
-        Scalar::Integer(number) => ConfigFileValue::Integer(number.to_string()),
-        Scalar::FloatingPoint(number) => ConfigFileValue::Float(number.to_string()),
-        Scalar::String(text) => ConfigFileValue::Text(text.to_string()),
+impl<'de> Deserialize<'de> for YamlNode {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(YamlNodeVisitor)
+    }
+}
+
+struct YamlNodeVisitor;
+
+impl<'de> Visitor<'de> for YamlNodeVisitor {
+    type Value = YamlNode;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a setting's value")
+    }
+
+    fn visit_bool<E>(self, truth: bool) -> Result<YamlNode, E> {
+        Ok(YamlNode::Value(ConfigFileValue::Boolean(truth)))
+    }
+
+    fn visit_i64<E>(self, number: i64) -> Result<YamlNode, E> {
+        Ok(YamlNode::Value(ConfigFileValue::Integer(number.to_string())))
+    }
+
+    fn visit_u64<E>(self, number: u64) -> Result<YamlNode, E> {
+        Ok(YamlNode::Value(ConfigFileValue::Integer(number.to_string())))
+    }
+
+    fn visit_f64<E>(self, number: f64) -> Result<YamlNode, E> {
+        Ok(YamlNode::Value(ConfigFileValue::Float(number.to_string())))
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<YamlNode, E> {
+        Ok(YamlNode::Value(ConfigFileValue::Text(text.into())))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut parts: A) -> Result<YamlNode, A::Error> {
+        let mut texts = Some(Vec::new());
+        while let Some(part) = parts.next_element()? {
+            match (&mut texts, part) {
+                (Some(texts), Some(YamlNode::Value(ConfigFileValue::Text(text)))) => {
+                    texts.push(text)
+                }
+                _ => texts = None,
+            }
+        }
+        Ok(YamlNode::Value(texts.map_or(ConfigFileValue::Other("sequence"), ConfigFileValue::List)))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<YamlNode, A::Error> {
+        let entries = std::iter::from_fn(|| entries.next_entry().transpose());
+        entries.collect::<Result<_, _>>().map(YamlNode::Mapping)
     }
 }
 

@@ -352,16 +352,13 @@ fn yaml(text: &str) -> SettingSources {
     SettingSources { file: Some(("node.yaml".into(), text.into())), ..SettingSources::default() }
 }
 
-/// Without the limit on nesting depth, these inputs would overflow the stack, because a parsed YAML document is
-/// dropped recursively.
+/// Without a limit on nesting depth, these inputs would overflow the stack.
 #[test]
 fn yaml_that_is_nested_without_end_is_refused() {
-    for text in ["- ".repeat(20_000), "? ".repeat(20_000), format!("a:\n{}b: 1", " ".repeat(101))] {
+    for text in ["- ".repeat(20_000), "? ".repeat(20_000), format!("a: {}", "[".repeat(20_000))] {
         let text = faults(&yaml(&text));
-        assert!(text.contains("nested deeper than any setting"), "{text}");
+        assert!(text.starts_with("node.yaml:1: "), "{text}");
     }
-    let text = faults(&yaml(&format!("a: {}", "[".repeat(20_000))));
-    assert!(text.contains("node.yaml:1: "), "{text}");
 }
 
 #[test]

@@ -139,8 +139,8 @@ macro_rules! replays {
     };
 }
 
-replays!(batch frame index recovery store cold catalogue backup placement peer files input http kafka settings
-    policy model records journal token scram transactions pattern certificate forwarded schemas);
+replays!(batch frame index recovery store cold catalogue backup placement peer files input http kafka manifest
+    settings policy model records journal token scram transactions pattern certificate forwarded schemas);
 
 #[test]
 fn a_target_that_panics_or_takes_too_much_is_found_and_named() {

@@ -4,7 +4,7 @@ use crate::{Files, Result, compile, unary};
 use prost::Message;
 use prost_types::{FileDescriptorProto, FileDescriptorSet};
 
-const FILES: [&str; 12] = [
+const FILES: [&str; 13] = [
     "proto/log/v1/log.proto",
     "proto/duramen/v1/log.proto",
     "proto/duramen/v1/observe.proto",
@@ -15,6 +15,7 @@ const FILES: [&str; 12] = [
     "proto/duramen/v1/schemas.proto",
     "proto/duramen/v1/keys.proto",
     "proto/duramen/v1/restores.proto",
+    "proto/duramen/v1/manifests.proto",
     "proto/duramen/v1/peer.proto",
     "proto/duramen/plugin/v1/plugin.proto",
 ];
@@ -65,6 +66,10 @@ const SHOWN_AS_JSON: &[&str] = &[
     "UserDescription",
     "ListQuotasResponse",
     "UserQuota",
+    "PrefixLimits",
+    "LimitedPrefix",
+    "ListLimitsResponse",
+    "ManifestObject",
     "FinishUpgradeResponse",
     "UpgradeCheck",
     "UpgradeObstacle",
@@ -145,6 +150,6 @@ fn public_builder() -> tonic_prost_build::Builder {
         builder =
             builder.field_attribute(path, r#"#[serde(skip_serializing_if = "Option::is_none")]"#);
     }
-    // This message has a password. The client's `bearer.rs` has a `Debug` that hides it.
-    builder.skip_debug([".duramen.v1.SetUserRequest"])
+    // These messages have a password. The client has a `Debug` for each that hides it.
+    builder.skip_debug([".duramen.v1.SetUserRequest", ".duramen.v1.DeclaredUser"])
 }

@@ -4,6 +4,7 @@ use super::AdminService;
 use duramen_api::end_offsets::TIMES_MAX;
 use duramen_api::groups::TopicPartition;
 use duramen_cluster::refusal::Refusal;
+use duramen_frontends::kafka::TopicDefaults;
 use duramen_metadata::cluster::{PROTOCOL, Topic, TopicSettings};
 use duramen_model::{
     Clock, DetailedReason, Offset, SystemClock, Timestamp, TopicName, is_majority,
@@ -61,7 +62,7 @@ impl AdminService {
     }
 
     fn cleanup_of(&self, settings: &TopicSettings) -> Cleanup {
-        let (age, bytes) = self.default_retention;
+        let TopicDefaults { retention_age: age, retention_bytes: bytes, .. } = self.topic_defaults;
         let applies = settings.has_retention();
         Cleanup {
             age: settings

@@ -8,6 +8,8 @@ mod deletion_preview;
 mod enforcement;
 mod hidden_topics;
 mod leaders;
+mod limits;
+mod manifests;
 mod new_table;
 mod nodes;
 mod placement;
@@ -48,6 +50,7 @@ use duramen_cluster::storage::integrity::IntegrityApi;
 use duramen_cluster::view::health::{self, HealthApi};
 use duramen_cluster::view::{self as cluster, ClusterView, join_names};
 use duramen_frontends::grpc::{GrpcResponseStream, GrpcResult, deadline};
+use duramen_frontends::kafka::TopicDefaults;
 use duramen_metadata::access::{ANYONE, Action, Effect, Named, read_subject};
 use duramen_metadata::cluster::NodeState;
 use duramen_metadata::cluster::{AccessChange, Command, Outcome};
@@ -81,8 +84,8 @@ pub struct AdminService {
     pub replication_default: u32,
     /// Checks the name and value of a topic's setting, and returns the value as it is stored.
     pub setting_to_store: SettingNormalizer,
-    /// The node's `log.retention_age` and `log.retention_bytes`, which apply unless a topic has its own.
-    pub default_retention: (Option<Duration>, Option<u64>),
+    /// The node's settings that apply unless a topic has its own.
+    pub topic_defaults: TopicDefaults,
     /// The names of the plugins that this node declares.
     pub plugins: Arc<BTreeSet<String>>,
     /// This node's replicas, or `None` in tests.
@@ -638,6 +641,24 @@ impl pb::admin_server::Admin for AdminService {
         request: Request<pb::ListQuotasRequest>,
     ) -> GrpcResult<pb::ListQuotasResponse> {
         quotas::list(self, request).await
+    }
+
+    async fn set_limits(&self, request: Request<pb::PrefixLimits>) -> GrpcResult<pb::PrefixLimits> {
+        limits::set(self, request).await
+    }
+
+    async fn delete_limits(
+        &self,
+        request: Request<pb::DeleteLimitsRequest>,
+    ) -> GrpcResult<pb::DeleteLimitsResponse> {
+        limits::delete(self, request).await
+    }
+
+    async fn list_limits(
+        &self,
+        request: Request<pb::ListLimitsRequest>,
+    ) -> GrpcResult<pb::ListLimitsResponse> {
+        limits::list(self, request).await
     }
 
     async fn register_service(

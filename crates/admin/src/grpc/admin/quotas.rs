@@ -7,7 +7,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_cluster::refusal::Refusal;
 use duramen_frontends::grpc::{GrpcResult, deadline};
 use duramen_metadata::cluster::options::OptionChange;
-use duramen_metadata::cluster::{ByteRates, QuotaChange, RateChange};
+use duramen_metadata::cluster::{ByteRates, QuotaChange, RateChange, UserQuotas};
 use std::num::NonZeroU64;
 use tonic::{Request, Response};
 
@@ -70,13 +70,17 @@ pub(super) async fn list(
     let time = deadline::at_most(admin.wait_max, request.metadata());
     let catalogue =
         users::confirm_catalogue(&*admin.view.control, time).await.map_err(Refusal::from)?;
-    let all = &catalogue.quotas;
-    let default = (!all.default.is_empty()).then(|| quota_to_pb(None, all.default));
-    let named = all.by_name.iter().map(|(user, rates)| quota_to_pb(Some(user.clone()), *rates));
     Ok(Response::new(pb::ListQuotasResponse {
-        quotas: default.into_iter().chain(named).collect(),
+        quotas: all(&catalogue.quotas),
         copy_bytes_per_second: catalogue.copy_bytes_per_second.map(NonZeroU64::get),
     }))
+}
+
+/// Returns the default quota, if there is one, and then those of the users.
+pub(super) fn all(quotas: &UserQuotas) -> Vec<pb::UserQuota> {
+    let default = (!quotas.default.is_empty()).then(|| quota_to_pb(None, quotas.default));
+    let named = quotas.by_name.iter().map(|(user, rates)| quota_to_pb(Some(user.clone()), *rates));
+    default.into_iter().chain(named).collect()
 }
 
 async fn change(
@@ -91,7 +95,7 @@ async fn change(
 /// Returns the user whose quota a request refers to, or `None` for the default quota. The default quota must be
 /// selected explicitly with `is_default`. If an empty user name selected it, a script with an unset variable could
 /// throttle all clients by accident.
-fn user_of(user: String, is_default: bool) -> Result<Option<String>, Refusal> {
+pub(super) fn user_of(user: String, is_default: bool) -> Result<Option<String>, Refusal> {
     if user.is_empty() != is_default {
         return Err(Refusal::invalid("name either a user or the default"));
     }

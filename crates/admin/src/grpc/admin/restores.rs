@@ -83,7 +83,7 @@ impl pb::restores_server::Restores for RestoresService {
                 .map(|(name, topic)| describe_restoring_topic(catalogue, &alive, name, topic))
                 .collect(),
             retention_age_ms: Some(
-                self.admin.default_retention.0.map_or(0, |age| age.as_millis() as u64),
+                self.admin.topic_defaults.retention_age.map_or(0, |age| age.as_millis() as u64),
             ),
         }))
     }

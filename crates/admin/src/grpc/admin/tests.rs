@@ -28,6 +28,10 @@ use tonic::Code;
 struct AlwaysHealthy;
 
 impl HealthApi for AlwaysHealthy {
+    fn is_sick(&self) -> bool {
+        false
+    }
+
     fn problems(&self) -> Vec<pb::NodeProblem> {
         Vec::new()
     }
@@ -173,7 +177,7 @@ impl AdminServiceFixture {
         let peers = missed.clone() as _;
         let view = ClusterView { control: control.clone() as _, live, presence, peers, gate };
         let service = AdminService {
-            default_retention: (None, None),
+            topic_defaults: TopicDefaults::default(),
             plugins: Arc::default(),
             topics: None,
             end_offsets: Arc::new(NoLeaders),

@@ -54,12 +54,12 @@ pub(super) async fn list(
     Ok(Response::new(pb::ListUsersResponse { users: users.collect() }))
 }
 
-fn check_name(name: &str) -> Result<(), Refusal> {
+pub(super) fn check_name(name: &str) -> Result<(), Refusal> {
     check_user_name(name).map_err(|rejection| ControlError::Rejected(rejection).into())
 }
 
 /// Checks that the password can be sent over every protocol.
-fn check_password(password: &str) -> Result<(), Refusal> {
+pub(super) fn check_password(password: &str) -> Result<(), Refusal> {
     if !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) || password.contains(char::is_control) {
         return Err(Refusal::invalid(format!(
             "a password must have 1 to {PASSWORD_BYTES_MAX} bytes, and no control characters"

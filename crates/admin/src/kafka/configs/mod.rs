@@ -1,6 +1,7 @@
 //! Translates between a topic's stored settings and Kafka's topic configs. Clients read back exactly what they set, and
 //! the order of their changes does not matter. `docs/reference/topic-settings.md` lists what each setting does.
 
+mod declared;
 mod imported;
 mod numbers;
 #[cfg(test)]
@@ -8,7 +9,9 @@ mod tests;
 mod tiering;
 mod types;
 
+pub use declared::{native_name, native_settings};
 pub use imported::imported_settings;
+pub use numbers::{show_age, show_size};
 pub use types::ConfigValueType;
 
 use duramen_frontends::kafka::TopicDefaults;

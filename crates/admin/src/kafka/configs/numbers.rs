@@ -98,6 +98,16 @@ fn millis(age: Duration) -> u64 {
     age.as_millis() as u64
 }
 
+/// Formats a duration as a topic's setting has it.
+pub fn show_age(ms: u64) -> String {
+    quantity(ms, &AGES)
+}
+
+/// Formats a size as a topic's setting has it.
+pub fn show_size(bytes: u64) -> String {
+    quantity(bytes, &SIZES)
+}
+
 /// Formats a size or duration with a unit suffix. The catalogue requires the count of units to fit in a `u32`. This
 /// function uses the largest unit that gives an exact count in that range, and rounds up if there is no such unit.
 fn quantity(number: u64, units: &UnitTable) -> String {

@@ -537,6 +537,9 @@ unscripted! {
     set_quota: SetQuotaRequest -> UserQuota;
     delete_quota: DeleteQuotaRequest -> DeleteQuotaResponse;
     list_quotas: ListQuotasRequest -> ListQuotasResponse;
+    set_limits: PrefixLimits -> PrefixLimits;
+    delete_limits: DeleteLimitsRequest -> DeleteLimitsResponse;
+    list_limits: ListLimitsRequest -> ListLimitsResponse;
     register_service: RegisterServiceRequest -> RegisterServiceResponse;
     deregister_service: DeregisterServiceRequest -> ServiceRegistrations;
     list_services: ListServicesRequest -> ServiceRegistrations;

@@ -3265,6 +3265,57 @@ pub struct UserQuota {
     #[prost(uint64, optional, tag = "4")]
     pub read_bytes_per_second: ::core::option::Option<u64>,
 }
+/// The limits on the topics and queue namespaces whose names have a prefix. An unset field means no limit.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PrefixLimits {
+    /// The prefix, followed by `*`.
+    #[prost(string, tag = "1")]
+    pub prefix: ::prost::alloc::string::String,
+    #[prost(uint32, optional, tag = "2")]
+    pub topics_max: ::core::option::Option<u32>,
+    /// For all these topics together.
+    #[prost(uint32, optional, tag = "3")]
+    pub partitions_max: ::core::option::Option<u32>,
+    #[prost(uint32, optional, tag = "4")]
+    pub replication_factor_min: ::core::option::Option<u32>,
+    /// The maximum values of a topic's own retention_age and retention_bytes, which it must then set.
+    #[prost(uint64, optional, tag = "5")]
+    pub retention_ms_max: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "6")]
+    pub retention_bytes_max: ::core::option::Option<u64>,
+    #[prost(bool, tag = "7")]
+    pub deletion_protection: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteLimitsRequest {
+    #[prost(string, tag = "1")]
+    pub prefix: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteLimitsResponse {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListLimitsRequest {}
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListLimitsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub prefixes: ::prost::alloc::vec::Vec<LimitedPrefix>,
+    /// False if the list has only the prefixes within which the caller may use topics.
+    #[prost(bool, tag = "2")]
+    pub is_complete: bool,
+}
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LimitedPrefix {
+    #[prost(message, optional, tag = "1")]
+    pub limits: ::core::option::Option<PrefixLimits>,
+    /// The present numbers.
+    #[prost(uint32, tag = "2")]
+    pub topics: u32,
+    #[prost(uint32, tag = "3")]
+    pub partitions: u32,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RegisterServiceRequest {
     #[prost(string, tag = "1")]
@@ -3956,6 +4007,45 @@ pub mod admin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
+        /// Replaces the limits of a prefix. They judge later requests, and change no existing topic. A request that would break
+        /// one fails with FAILED_PRECONDITION and the detailed reason PREFIX_LIMIT.
+        pub async fn set_limits(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PrefixLimits>,
+        ) -> std::result::Result<tonic::Response<super::PrefixLimits>, tonic::Status> {
+            let request = crate::wire::unary::erase(request.into_request());
+            let path = "/duramen.v1.Admin/SetLimits";
+            let method = GrpcMethod::new("duramen.v1.Admin", "SetLimits");
+            let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
+            crate::wire::unary::decode_response(response)
+        }
+        /// Fails with NOT_FOUND if the prefix has no limits.
+        pub async fn delete_limits(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteLimitsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteLimitsResponse>,
+            tonic::Status,
+        > {
+            let request = crate::wire::unary::erase(request.into_request());
+            let path = "/duramen.v1.Admin/DeleteLimits";
+            let method = GrpcMethod::new("duramen.v1.Admin", "DeleteLimits");
+            let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
+            crate::wire::unary::decode_response(response)
+        }
+        pub async fn list_limits(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListLimitsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListLimitsResponse>,
+            tonic::Status,
+        > {
+            let request = crate::wire::unary::erase(request.into_request());
+            let path = "/duramen.v1.Admin/ListLimits";
+            let method = GrpcMethod::new("duramen.v1.Admin", "ListLimits");
+            let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
+            crate::wire::unary::decode_response(response)
+        }
         /// Registers a service's address so that DNS clients can resolve it, or renews the registration. Only one node serves
         /// service registrations. The other nodes return an error that names it.
         pub async fn register_service(
@@ -3985,7 +4075,7 @@ pub mod admin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
-        /// Lists the registrations that have not expired. Served by the same node as RegisterService.
+        /// Lists the registrations that have not expired. Any node accepts this call.
         pub async fn list_services(
             &mut self,
             request: impl tonic::IntoRequest<super::ListServicesRequest>,
@@ -4243,6 +4333,27 @@ pub mod admin_server {
             tonic::Response<super::ListQuotasResponse>,
             tonic::Status,
         >;
+        /// Replaces the limits of a prefix. They judge later requests, and change no existing topic. A request that would break
+        /// one fails with FAILED_PRECONDITION and the detailed reason PREFIX_LIMIT.
+        async fn set_limits(
+            &self,
+            request: tonic::Request<super::PrefixLimits>,
+        ) -> std::result::Result<tonic::Response<super::PrefixLimits>, tonic::Status>;
+        /// Fails with NOT_FOUND if the prefix has no limits.
+        async fn delete_limits(
+            &self,
+            request: tonic::Request<super::DeleteLimitsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteLimitsResponse>,
+            tonic::Status,
+        >;
+        async fn list_limits(
+            &self,
+            request: tonic::Request<super::ListLimitsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListLimitsResponse>,
+            tonic::Status,
+        >;
         /// Registers a service's address so that DNS clients can resolve it, or renews the registration. Only one node serves
         /// service registrations. The other nodes return an error that names it.
         async fn register_service(
@@ -4260,7 +4371,7 @@ pub mod admin_server {
             tonic::Response<super::ServiceRegistrations>,
             tonic::Status,
         >;
-        /// Lists the registrations that have not expired. Served by the same node as RegisterService.
+        /// Lists the registrations that have not expired. Any node accepts this call.
         async fn list_services(
             &self,
             request: tonic::Request<super::ListServicesRequest>,
@@ -4712,6 +4823,45 @@ pub mod admin_server {
                     let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::list_quotas(service, request),
+                    );
+                    let options = crate::wire::unary::ServerOptions {
+                        accept_compression: self.accept_compression_encodings,
+                        send_compression: self.send_compression_encodings,
+                        request_bytes_max: self.max_decoding_message_size,
+                        response_bytes_max: self.max_encoding_message_size,
+                    };
+                    crate::wire::unary::serve(handler, options, req)
+                }
+                "/duramen.v1.Admin/SetLimits" => {
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                        self.inner.clone(),
+                        |service, request| <T as Admin>::set_limits(service, request),
+                    );
+                    let options = crate::wire::unary::ServerOptions {
+                        accept_compression: self.accept_compression_encodings,
+                        send_compression: self.send_compression_encodings,
+                        request_bytes_max: self.max_decoding_message_size,
+                        response_bytes_max: self.max_encoding_message_size,
+                    };
+                    crate::wire::unary::serve(handler, options, req)
+                }
+                "/duramen.v1.Admin/DeleteLimits" => {
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                        self.inner.clone(),
+                        |service, request| <T as Admin>::delete_limits(service, request),
+                    );
+                    let options = crate::wire::unary::ServerOptions {
+                        accept_compression: self.accept_compression_encodings,
+                        send_compression: self.send_compression_encodings,
+                        request_bytes_max: self.max_decoding_message_size,
+                        response_bytes_max: self.max_encoding_message_size,
+                    };
+                    crate::wire::unary::serve(handler, options, req)
+                }
+                "/duramen.v1.Admin/ListLimits" => {
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                        self.inner.clone(),
+                        |service, request| <T as Admin>::list_limits(service, request),
                     );
                     let options = crate::wire::unary::ServerOptions {
                         accept_compression: self.accept_compression_encodings,
@@ -9664,6 +9814,560 @@ pub mod recoveries_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "duramen.v1.Recoveries";
     impl<T> tonic::server::NamedService for RecoveriesServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Each declaration has an `origin`, such as a file and a line, which problems and steps repeat.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Manifest {
+    #[prost(message, repeated, tag = "1")]
+    pub topics: ::prost::alloc::vec::Vec<DeclaredTopic>,
+    #[prost(message, repeated, tag = "2")]
+    pub namespaces: ::prost::alloc::vec::Vec<DeclaredNamespace>,
+    #[prost(message, repeated, tag = "3")]
+    pub users: ::prost::alloc::vec::Vec<DeclaredUser>,
+    #[prost(message, repeated, tag = "4")]
+    pub roles: ::prost::alloc::vec::Vec<DeclaredRole>,
+    #[prost(message, repeated, tag = "5")]
+    pub acls: ::prost::alloc::vec::Vec<DeclaredAcl>,
+    #[prost(message, repeated, tag = "6")]
+    pub quotas: ::prost::alloc::vec::Vec<DeclaredQuota>,
+    #[prost(message, repeated, tag = "7")]
+    pub limits: ::prost::alloc::vec::Vec<DeclaredLimits>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DeclaredTopic {
+    #[prost(string, tag = "1")]
+    pub origin: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// 0 means the default for a new topic, and any number for an existing one.
+    #[prost(uint32, tag = "3")]
+    pub partitions: u32,
+    #[prost(uint32, tag = "4")]
+    pub replication_factor: u32,
+    /// All of the topic's own settings, by duramen's names or by Kafka's.
+    #[prost(message, repeated, tag = "5")]
+    pub settings: ::prost::alloc::vec::Vec<DeclaredSetting>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeclaredSetting {
+    #[prost(string, tag = "1")]
+    pub origin: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub value: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeclaredNamespace {
+    #[prost(string, tag = "1")]
+    pub origin: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// 0 means one for a new namespace, and any number for an existing one.
+    #[prost(uint32, tag = "3")]
+    pub shards: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct DeclaredUser {
+    #[prost(string, tag = "1")]
+    pub origin: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// If not set, the user must exist, and keeps its password.
+    #[prost(string, optional, tag = "3")]
+    pub password: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeclaredRole {
+    #[prost(string, tag = "1")]
+    pub origin: ::prost::alloc::string::String,
+    /// Without `role:`.
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "3")]
+    pub members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeclaredAcl {
+    #[prost(string, tag = "1")]
+    pub origin: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub subject: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub object: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "4")]
+    pub actions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "5")]
+    pub is_deny: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeclaredQuota {
+    #[prost(string, tag = "1")]
+    pub origin: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub quota: ::core::option::Option<UserQuota>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeclaredLimits {
+    #[prost(string, tag = "1")]
+    pub origin: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub limits: ::core::option::Option<PrefixLimits>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PlanRequest {
+    #[prost(message, optional, tag = "1")]
+    pub manifest: ::core::option::Option<Manifest>,
+    /// The objects that should not exist unless the manifest declares them.
+    #[prost(message, repeated, tag = "2")]
+    pub managed: ::prost::alloc::vec::Vec<ManagedPrefix>,
+    /// Prefixes of names that are exempt from `managed`.
+    #[prost(string, repeated, tag = "3")]
+    pub ignored: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether to plan the deletion of such objects. Otherwise they are listed in `undeclared`.
+    #[prost(bool, tag = "4")]
+    pub prune: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ManagedPrefix {
+    #[prost(enumeration = "ManifestSection", tag = "1")]
+    pub section: i32,
+    /// An ACL is matched by the name of its object.
+    #[prost(string, tag = "2")]
+    pub prefix: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PlanResponse {
+    /// If there are any, there are no steps.
+    #[prost(message, repeated, tag = "1")]
+    pub problems: ::prost::alloc::vec::Vec<ManifestProblem>,
+    #[prost(message, repeated, tag = "2")]
+    pub steps: ::prost::alloc::vec::Vec<PlanStep>,
+    #[prost(message, repeated, tag = "3")]
+    pub undeclared: ::prost::alloc::vec::Vec<ManifestObject>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ManifestProblem {
+    /// Empty if the problem concerns no declaration.
+    #[prost(string, tag = "1")]
+    pub origin: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub message: ::prost::alloc::string::String,
+    /// Whether the caller lacks a permission.
+    #[prost(bool, tag = "3")]
+    pub is_denied: bool,
+}
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ManifestObject {
+    /// topic, namespace, user, role, acl, quota or limits.
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PlanStep {
+    /// The steps are sorted by stage. Those of one stage may run in any order, or at once.
+    #[prost(uint32, tag = "1")]
+    pub stage: u32,
+    /// create, alter or delete.
+    #[prost(string, tag = "2")]
+    pub action: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "3")]
+    pub object: ::core::option::Option<ManifestObject>,
+    #[prost(string, tag = "4")]
+    pub origin: ::prost::alloc::string::String,
+    /// The values that the step sets, for people to read.
+    #[prost(string, repeated, tag = "5")]
+    pub details: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The data that the step destroys, if any. The client must have that confirmed.
+    #[prost(string, tag = "6")]
+    pub destroys: ::prost::alloc::string::String,
+    #[prost(
+        oneof = "plan_step::Request",
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23"
+    )]
+    pub request: ::core::option::Option<plan_step::Request>,
+}
+/// Nested message and enum types in `PlanStep`.
+pub mod plan_step {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Request {
+        #[prost(message, tag = "10")]
+        CreateTopic(super::CreateTopicRequest),
+        #[prost(message, tag = "11")]
+        AlterTopic(super::AlterTopicRequest),
+        #[prost(message, tag = "12")]
+        DeleteTopic(super::DeleteTopicRequest),
+        #[prost(message, tag = "13")]
+        CreateNamespace(super::CreateNamespaceRequest),
+        #[prost(message, tag = "14")]
+        ResizeNamespace(super::ResizeNamespaceRequest),
+        #[prost(message, tag = "15")]
+        DeleteNamespace(super::DeleteNamespaceRequest),
+        /// The name of a user, for a SetUserRequest with the declared password.
+        #[prost(string, tag = "16")]
+        SetUser(::prost::alloc::string::String),
+        #[prost(message, tag = "17")]
+        DeleteUser(super::DeleteUserRequest),
+        /// A policy line, for a ChangeAccessRequest. The lines of one stage belong into one request.
+        #[prost(string, tag = "18")]
+        AddPolicyLine(::prost::alloc::string::String),
+        #[prost(string, tag = "19")]
+        RemovePolicyLine(::prost::alloc::string::String),
+        #[prost(message, tag = "20")]
+        SetQuota(super::SetQuotaRequest),
+        #[prost(message, tag = "21")]
+        DeleteQuota(super::DeleteQuotaRequest),
+        #[prost(message, tag = "22")]
+        SetLimits(super::PrefixLimits),
+        #[prost(message, tag = "23")]
+        DeleteLimits(super::DeleteLimitsRequest),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExportRequest {
+    /// The prefixes of the names to include. If empty, all are included.
+    #[prost(string, repeated, tag = "1")]
+    pub prefixes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExportResponse {
+    /// Users have no passwords.
+    #[prost(message, optional, tag = "1")]
+    pub manifest: ::core::option::Option<Manifest>,
+    /// What the manifest lacks because of the caller's permissions, one sentence each.
+    #[prost(string, repeated, tag = "2")]
+    pub omissions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ManifestSection {
+    Unspecified = 0,
+    Topics = 1,
+    Namespaces = 2,
+    Users = 3,
+    Roles = 4,
+    Acls = 5,
+    Quotas = 6,
+    Limits = 7,
+}
+impl ManifestSection {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "MANIFEST_SECTION_UNSPECIFIED",
+            Self::Topics => "MANIFEST_SECTION_TOPICS",
+            Self::Namespaces => "MANIFEST_SECTION_NAMESPACES",
+            Self::Users => "MANIFEST_SECTION_USERS",
+            Self::Roles => "MANIFEST_SECTION_ROLES",
+            Self::Acls => "MANIFEST_SECTION_ACLS",
+            Self::Quotas => "MANIFEST_SECTION_QUOTAS",
+            Self::Limits => "MANIFEST_SECTION_LIMITS",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "MANIFEST_SECTION_UNSPECIFIED" => Some(Self::Unspecified),
+            "MANIFEST_SECTION_TOPICS" => Some(Self::Topics),
+            "MANIFEST_SECTION_NAMESPACES" => Some(Self::Namespaces),
+            "MANIFEST_SECTION_USERS" => Some(Self::Users),
+            "MANIFEST_SECTION_ROLES" => Some(Self::Roles),
+            "MANIFEST_SECTION_ACLS" => Some(Self::Acls),
+            "MANIFEST_SECTION_QUOTAS" => Some(Self::Quotas),
+            "MANIFEST_SECTION_LIMITS" => Some(Self::Limits),
+            _ => None,
+        }
+    }
+}
+/// Generated client implementations.
+pub mod manifests_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    #[derive(Debug, Clone)]
+    pub struct ManifestsClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl ManifestsClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> ManifestsClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> ManifestsClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            ManifestsClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Returns the steps that make the cluster match a manifest. The node has tried them on a copy of its catalogue, with
+        /// the caller's permissions.
+        pub async fn plan(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PlanRequest>,
+        ) -> std::result::Result<tonic::Response<super::PlanResponse>, tonic::Status> {
+            let request = crate::wire::unary::erase(request.into_request());
+            let path = "/duramen.v1.Manifests/Plan";
+            let method = GrpcMethod::new("duramen.v1.Manifests", "Plan");
+            let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
+            crate::wire::unary::decode_response(response)
+        }
+        /// Describes the cluster as a manifest, as far as the caller may see it.
+        pub async fn export(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ExportRequest>,
+        ) -> std::result::Result<tonic::Response<super::ExportResponse>, tonic::Status> {
+            let request = crate::wire::unary::erase(request.into_request());
+            let path = "/duramen.v1.Manifests/Export";
+            let method = GrpcMethod::new("duramen.v1.Manifests", "Export");
+            let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
+            crate::wire::unary::decode_response(response)
+        }
+    }
+}
+/// Generated server implementations.
+pub mod manifests_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with ManifestsServer.
+    #[async_trait]
+    pub trait Manifests: std::marker::Send + std::marker::Sync + 'static {
+        /// Returns the steps that make the cluster match a manifest. The node has tried them on a copy of its catalogue, with
+        /// the caller's permissions.
+        async fn plan(
+            &self,
+            request: tonic::Request<super::PlanRequest>,
+        ) -> std::result::Result<tonic::Response<super::PlanResponse>, tonic::Status>;
+        /// Describes the cluster as a manifest, as far as the caller may see it.
+        async fn export(
+            &self,
+            request: tonic::Request<super::ExportRequest>,
+        ) -> std::result::Result<tonic::Response<super::ExportResponse>, tonic::Status>;
+    }
+    #[derive(Debug)]
+    pub struct ManifestsServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> ManifestsServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for ManifestsServer<T>
+    where
+        T: Manifests,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/duramen.v1.Manifests/Plan" => {
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                        self.inner.clone(),
+                        |service, request| <T as Manifests>::plan(service, request),
+                    );
+                    let options = crate::wire::unary::ServerOptions {
+                        accept_compression: self.accept_compression_encodings,
+                        send_compression: self.send_compression_encodings,
+                        request_bytes_max: self.max_decoding_message_size,
+                        response_bytes_max: self.max_encoding_message_size,
+                    };
+                    crate::wire::unary::serve(handler, options, req)
+                }
+                "/duramen.v1.Manifests/Export" => {
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                        self.inner.clone(),
+                        |service, request| <T as Manifests>::export(service, request),
+                    );
+                    let options = crate::wire::unary::ServerOptions {
+                        accept_compression: self.accept_compression_encodings,
+                        send_compression: self.send_compression_encodings,
+                        request_bytes_max: self.max_decoding_message_size,
+                        response_bytes_max: self.max_encoding_message_size,
+                    };
+                    crate::wire::unary::serve(handler, options, req)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for ManifestsServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "duramen.v1.Manifests";
+    impl<T> tonic::server::NamedService for ManifestsServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -62,6 +62,7 @@ impl Catalogue {
         }
         self.check_protocol(command)?;
         self.check_no_restoring_topic(command)?;
+        self.check_limits(command)?;
         match command {
             Command::Found { .. } => unreachable!("answered above"),
             Command::Register(node) => self.register(node),
@@ -147,6 +148,9 @@ impl Catalogue {
         }
         if !self.users.are_valid() || !self.quotas.are_valid() {
             return Some("the users are invalid".into());
+        }
+        if self.limits.iter().any(|(prefix, limits)| limits.check(prefix).is_err()) {
+            return Some("the limits are invalid".into());
         }
         let mut topics = BTreeSet::new();
         let mut replicas = BTreeSet::new();

@@ -176,6 +176,9 @@ impl PlacementOverrides {
         let (name, topic, placement) = find_partition(catalogue, group)?;
         catalogue.check_named(&[target.to_vec()], target.len(), &[])?;
         let goal = catalogue.replica_goals().of(topic);
+        if target.len() < goal {
+            catalogue.check_replica_limit(name, target.len() as u32)?;
+        }
         if is_internal(name, topic) && target.len() < goal {
             return Err(Rejection::invalid(format!(
                 "{name} is an internal topic that needs {goal} replicas: name at least that many nodes"

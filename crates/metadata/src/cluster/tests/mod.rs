@@ -9,6 +9,7 @@ mod explicit_assignment;
 mod hidden_settings;
 mod internal_topics;
 mod joint_changes;
+mod limits;
 mod liveness;
 mod overrides;
 mod placement;
