@@ -52,6 +52,13 @@ const EXAMPLES: &[(&str, &str)] = &[
   duramen alerts --all                                  includes resolved alerts",
     ),
     (
+        "clients",
+        "Examples:
+  duramen clients                                       the busiest first
+  duramen clients --sort requests --top 5
+  duramen clients payments                              a user, client id, address or topic",
+    ),
+    (
         "produce",
         "\
   duramen produce log 'hello, log'                      one record

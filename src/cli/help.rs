@@ -16,7 +16,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Operations",
         &["cluster", "node", "partition", "config", "backup", "restore", "recover", "mirror"],
     ),
-    ("Sharing a cluster", &["apply", "export", "limit", "quota"]),
+    ("Sharing a cluster", &["apply", "export", "limit", "clients", "quota"]),
     ("Security", &["tls", "user", "token", "acl", "audit"]),
     (
         "Troubleshooting and testing",

@@ -21,9 +21,10 @@ mod tests;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use duramen_commands::support::{path, stdout};
 use duramen_commands::{
-    Failure, FailureClass, acl, actor, alerts, apply, audit, cluster, config, crash, describe, dns,
-    explain, export, fault, getservers, group, health, limit, log, man, mcp, node, partition,
-    plugin, ps, quota, schema, service, tap, tls, token, top, topic, transaction, user, version,
+    Failure, FailureClass, acl, actor, alerts, apply, audit, clients, cluster, config, crash,
+    describe, dns, explain, export, fault, getservers, group, health, limit, log, man, mcp, node,
+    partition, plugin, ps, quota, schema, service, tap, tls, token, top, topic, transaction, user,
+    version,
 };
 use duramen_data_commands::{bench, consume, keys, produce, queue};
 use duramen_model::escape;
@@ -201,6 +202,8 @@ enum Command {
     Explain(explain::ExplainArgs),
     /// Show alerts of all nodes: lost quorum, full disk, stuck group.
     Alerts(alerts::AlertsArgs),
+    /// List the connected clients, with their traffic.
+    Clients(clients::ClientsArgs),
     /// Restart, quarantine or release an actor.
     Actor(actor::ActorArgs),
     /// Show or change the log levels of a running node.
@@ -313,6 +316,7 @@ fn dispatch(cli: Cli) -> Result<(), Failure> {
         Some(Command::Tap(args)) => tap::run(&args),
         Some(Command::Explain(args)) => explain::run(args),
         Some(Command::Alerts(args)) => alerts::run(args),
+        Some(Command::Clients(args)) => clients::run(args),
         Some(Command::Plugin(args)) => plugin::run(args),
         Some(Command::Actor(args)) => actor::run(args),
         Some(Command::Log(args)) => log::run(args),

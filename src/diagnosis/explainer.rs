@@ -23,7 +23,7 @@ use duramen_metadata::cluster::{Catalogue, INTERNAL, NodeState};
 use duramen_model::GroupId;
 use duramen_model::memory::MemoryBudget;
 use duramen_net::authenticator::Authenticator;
-use duramen_net::quota::{ClientQuotaEnforcer, ClientQuotaIdentity, ThrottledClient};
+use duramen_net::quota::{ClientQuotaEnforcer, ThrottledClient};
 use duramen_observe::problem::Problem;
 use duramen_observe::{Hub, InvalidRequestLog};
 use duramen_ops::logger::{LevelSpec, LogControl};
@@ -169,6 +169,7 @@ impl NodeDiagnosticsCollector {
                 .into_iter()
                 .map(throttled_client_info)
                 .collect(),
+            heavy_clients: super::client_load::heavy_clients(self.quotas.clients()),
             duplicates: view.presence.duplicates(),
             wrong_clocks: view.wrong_clocks(),
             remote_partitions: elsewhere.collect(),
@@ -185,12 +186,8 @@ impl NodeDiagnosticsCollector {
 fn throttled_client_info(
     ThrottledClient { client, quota, per_second, throttled_for: lasts }: ThrottledClient,
 ) -> ThrottledClientInfo {
-    let client = match client {
-        ClientQuotaIdentity::Subject(name) => format!("the user {name}"),
-        ClientQuotaIdentity::Address(address) => format!("the client at {address}"),
-    };
     ThrottledClientInfo {
-        client,
+        client: client.describe(),
         quota: format!("{per_second} {}", quota.unit()),
         throttled_for: lasts,
     }

@@ -7,6 +7,7 @@
 //! `condition/` detects a stalled disk or a failed port.
 
 pub(crate) mod alerts;
+mod client_load;
 pub(crate) mod condition;
 pub mod explain;
 pub(crate) mod explainer;

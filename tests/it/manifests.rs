@@ -22,6 +22,9 @@ acls:
   - {subject: '*', object: group:a.secret, actions: read, effect: deny}
 quotas:
   '*': {read_bytes: 1.5MiB}
+client_quotas:
+  - {user: a.app, client_id: '*', requests: 500}
+  - {client_id: import, write_bytes: 1MiB}
 topics:
   a.orders:
     partitions: 2
@@ -117,8 +120,8 @@ fn a_second_run_and_an_export_change_nothing() {
     let operator = Operator::at(node.rpc_addr());
     let empty = operator.export();
     let planned = operator.apply(OF_EACH_KIND, "--dry-run").succeeded().steps();
-    assert_eq!(planned.len(), 12, "{planned:?}");
-    operator.apply(OF_EACH_KIND, "--check").assert_failed(3, &["by 12 changes"]);
+    assert_eq!(planned.len(), 14, "{planned:?}");
+    operator.apply(OF_EACH_KIND, "--check").assert_failed(3, &["by 14 changes"]);
     assert_eq!(operator.export(), empty);
 
     let applied = operator.apply(OF_EACH_KIND, "--table").succeeded();
@@ -224,7 +227,16 @@ fn pruning_stays_within_a_files_prefixes_and_sections_and_needs_confirmation() {
     apply("--prune").assert_failed(64, &["2 changes", "--yes"]);
     assert_eq!(operator.export(), before);
     let steps = apply("--prune --yes").succeeded().steps();
-    assert_eq!(steps, ["delete topic a.orders!", "delete topic a.table!", "delete quota *"]);
+    assert_eq!(
+        steps,
+        [
+            "delete topic a.orders!",
+            "delete topic a.table!",
+            "delete quota *",
+            "delete quota a.app, client id *",
+            "delete quota client id import"
+        ]
+    );
 
     let nothing =
         "prefixes: ['*']\ntopics: {}\nnamespaces: {}\nusers: {}\nroles: {}\nacls: []\nlimits: {}\n";

@@ -1,7 +1,7 @@
 //! The token or password that a client sends with each call, if it has one.
 
 use crate::token_file::TokenFile;
-use crate::wire::convert::AUDIT_KEY;
+use crate::wire::convert::{AUDIT_KEY, CLIENT_ID_KEY};
 use crate::wire::pb::duramen::v1::SetUserRequest;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -21,6 +21,7 @@ pub struct Bearer {
     /// The file whose current token replaces `header`.
     pub(crate) token_file: Option<Arc<TokenFile>>,
     is_audited: bool,
+    client_id: Option<AsciiMetadataValue>,
 }
 
 /// A connection that sends the token with each call.
@@ -55,10 +56,16 @@ impl Bearer {
         Self { is_audited: true, ..self }
     }
 
+    /// Returns these credentials with a client id, which `duramen clients` shows and a quota can name. Returns `None` if
+    /// the id is not a valid header value.
+    pub fn with_client_id(self, id: &str) -> Option<Self> {
+        Some(Self { client_id: Some(id.parse().ok()?), ..self })
+    }
+
     fn of_header(header: &str) -> Option<Self> {
         let mut value: AsciiMetadataValue = header.parse().ok()?;
         value.set_sensitive(true);
-        Some(Self { header: Some(value), token_file: None, is_audited: false })
+        Some(Self { header: Some(value), ..Self::default() })
     }
 }
 
@@ -83,6 +90,9 @@ impl Interceptor for Bearer {
         };
         if let Some(header) = header {
             request.metadata_mut().insert("authorization", header);
+        }
+        if let Some(id) = &self.client_id {
+            request.metadata_mut().insert(CLIENT_ID_KEY, id.clone());
         }
         if self.is_audited {
             request.metadata_mut().insert(AUDIT_KEY, AsciiMetadataValue::from_static("1"));

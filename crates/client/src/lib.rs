@@ -167,6 +167,9 @@ impl Client {
         silence_max: Duration,
     ) -> Result<Self, ClientError> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
+            .and_then(|endpoint| {
+                endpoint.user_agent(concat!("duramen/", env!("CARGO_PKG_VERSION")))
+            })
             .map_err(|_| ClientError::Address { address: address.into() })?
             .connect_timeout(options.connect_timeout)
             .http2_keep_alive_interval(silence_max / 4)

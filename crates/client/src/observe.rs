@@ -188,6 +188,15 @@ impl Observer {
         self.client.unwrap_response(result)
     }
 
+    /// Lists the clients that are connected to the node, with their traffic.
+    ///
+    /// # Errors
+    /// Fails if the node cannot be reached.
+    pub async fn clients(&mut self) -> Result<Vec<pb::ClientTraffic>, ClientError> {
+        let result = self.grpc.list_clients(self.client.request(pb::ListClientsRequest {})).await;
+        Ok(self.client.unwrap_response(result)?.clients)
+    }
+
     /// Lists the node's plugins.
     ///
     /// # Errors

@@ -111,7 +111,7 @@ impl PartitionRouter {
         forward_for: Option<&str>,
         client: Option<&CallerAuthorizer>,
     ) -> Result<PendingAck, RoutedAppendError> {
-        self.quotas.admit_write(client, || what.len_bytes())?;
+        self.quotas.admit_write(client, topic, what.len_bytes())?;
         self.append_admitted(topic, topic_id, partition, what, forward_for, client)
     }
 

@@ -62,30 +62,13 @@ struct UnreachableNode {
 pub fn run(
     AlertsArgs { all, common: NodeCommonArgs { output_format, node } }: AlertsArgs,
 ) -> Result<(), Failure> {
-    let mut cluster = block_on(gather(&node))?;
+    let options = node.options()?;
+    let mut cluster = block_on(node.at_first_usable(async |node| gather_at(node, &options).await))?;
     let of_others = cluster.other_nodes.iter_mut().map(|other| &mut other.alerts);
     for alerts in of_others.chain([&mut cluster.alerts]) {
         alerts.retain(|alert| all || alert.ended_ms.is_none());
     }
     output_format.print(&cluster, ClusterAlerts::as_text)
-}
-
-/// Collects the cluster's alerts through the first usable node among the given addresses. A node is usable if its own
-/// alerts can be fetched. If no node is usable, returns the first node's failure.
-async fn gather(node: &NodeAddress) -> Result<ClusterAlerts, Failure> {
-    let options = node.options()?;
-    let first_failure = match gather_at(node, &options).await {
-        Ok(cluster) => return Ok(cluster),
-        Err(failure) => failure,
-    };
-    let mut remaining = node.remaining();
-    while let Some(next) = remaining {
-        if let Ok(cluster) = gather_at(&next, &options).await {
-            return Ok(cluster);
-        }
-        remaining = next.remaining();
-    }
-    Err(first_failure)
 }
 
 /// Collects the cluster's alerts through `node`. Fails only if that node's own alerts cannot be fetched.

@@ -13,6 +13,7 @@ pub mod actor;
 pub mod alerts;
 pub mod apply;
 pub mod audit;
+pub mod clients;
 pub mod cluster;
 pub mod config;
 pub mod crash;

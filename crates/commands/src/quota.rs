@@ -1,8 +1,9 @@
-//! `duramen quota`: manages the limits on bytes per second, for users and for copies of replicas.
+//! `duramen quota`: manages the limits on bytes and requests per second, for clients and for copies of replicas.
 
 use crate::Failure;
 use crate::support::admin::ClusterCommonArgs;
 use crate::support::table::{align, dash};
+use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, Subcommand};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::DetailedReason;
@@ -18,7 +19,7 @@ pub struct QuotaArgs {
 
 #[derive(Debug, Subcommand)]
 enum QuotaCommand {
-    /// Set a user's write and read quotas, in bytes per second on each node. An omitted rate is left unchanged.
+    /// Set the quota of a user or a client id, per second on each node. An omitted rate is left unchanged.
     #[command(group(ArgGroup::new("rates").required(true).multiple(true)))]
     Set {
         #[command(flatten)]
@@ -29,6 +30,9 @@ enum QuotaCommand {
         /// Maximum record bytes read per second, such as 4MiB; `none` removes the limit.
         #[arg(long, value_name = "SIZE", value_parser = rate, group = "rates")]
         read_bytes: Option<u64>,
+        /// Maximum requests per second, of any kind; `none` removes the limit.
+        #[arg(long, value_name = "NUMBER", value_parser = request_rate, group = "rates")]
+        requests: Option<u64>,
         #[command(flatten)]
         common: ClusterCommonArgs,
     },
@@ -45,7 +49,7 @@ enum QuotaCommand {
     },
     /// List the quotas.
     List(ClusterCommonArgs),
-    /// Delete a user's quota, so that the default quota applies; or delete the default quota.
+    /// Delete a quota, so that the next one applies, such as the default.
     Delete {
         #[command(flatten)]
         user_args: QuotaUserArgs,
@@ -55,14 +59,30 @@ enum QuotaCommand {
 }
 
 #[derive(Debug, Args)]
-#[group(required = true, multiple = false)]
+#[group(required = true)]
 struct QuotaUserArgs {
     /// The user name that the client authenticates as, with a password, token or certificate.
-    #[arg(value_name = "USER")]
+    #[arg(value_name = "USER", value_parser = NonEmptyStringValueParser::new())]
     name: Option<String>,
     /// Select the default quota instead of USER. It applies to each client without a quota of its own.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "name")]
     default: bool,
+    /// Select only the clients with this id, or with `*` each id separately. Without USER or --default, all users share
+    /// the quota, and both their own and the default take precedence.
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+    client_id: Option<String>,
+}
+
+impl QuotaUserArgs {
+    /// Returns the selected quota, without rates.
+    fn quota(self) -> pb::UserQuota {
+        pb::UserQuota {
+            user: self.name.unwrap_or_default(),
+            is_default: self.default,
+            client_id: self.client_id.unwrap_or_default(),
+            ..Default::default()
+        }
+    }
 }
 
 /// Parses a rate in bytes per second. Returns 0 for `none`, because a quota request uses 0 to remove a limit.
@@ -79,6 +99,14 @@ fn rate(text: &str) -> Result<u64, String> {
     }
 }
 
+fn request_rate(text: &str) -> Result<u64, String> {
+    match text.parse() {
+        Ok(rate @ 1..) => Ok(rate),
+        _ if text == "none" => Ok(0),
+        _ => Err("expected a whole number above zero, or none".into()),
+    }
+}
+
 fn copy_rate(text: &str) -> Result<u64, String> {
     rate(text).map_err(|_| "expected a size above zero, such as 20MiB, or none".into())
 }
@@ -86,10 +114,13 @@ fn copy_rate(text: &str) -> Result<u64, String> {
 /// Runs the subcommand.
 pub fn run(args: QuotaArgs) -> Result<(), Failure> {
     match args.command {
-        QuotaCommand::Set { user_args, write_bytes, read_bytes, common } => {
+        QuotaCommand::Set { user_args, write_bytes, read_bytes, requests, common } => {
+            let pb::UserQuota { user, is_default, client_id, .. } = user_args.quota();
             let request = pb::SetQuotaRequest {
-                user: user_args.name.unwrap_or_default(),
-                is_default: user_args.default,
+                user,
+                is_default,
+                client_id,
+                requests_per_second: requests,
                 write_bytes_per_second: write_bytes,
                 read_bytes_per_second: read_bytes,
                 copy_bytes_per_second: None,
@@ -101,11 +132,11 @@ pub fn run(args: QuotaArgs) -> Result<(), Failure> {
             set_copy_rate(bytes_per_second, &common)
         }
         QuotaCommand::Delete { user_args, common } => {
-            let user = user_args.name.unwrap_or_default();
-            let is_default = user_args.default;
-            let text = format!("{} is deleted\n", title(&user, is_default));
-            let json = serde_json::json!({ "deleted": user, "is_default": is_default });
-            let request = pb::DeleteQuotaRequest { user, is_default };
+            let quota = user_args.quota();
+            let text = format!("{} is deleted\n", title(&quota));
+            let pb::UserQuota { user, is_default, client_id, .. } = quota;
+            let json = serde_json::json!({ "deleted": user, "is_default": is_default, "client_id": client_id });
+            let request = pb::DeleteQuotaRequest { user, is_default, client_id };
             common
                 .request_blocking(async |admin| admin.delete_quota(request).await)
                 .map_err(with_advice)?;
@@ -140,8 +171,17 @@ fn with_advice(failure: Failure) -> Failure {
     failure
 }
 
-fn title(user: &str, is_default: bool) -> String {
-    if is_default { "the default quota".into() } else { format!("the quota of {}", one_line(user)) }
+fn title(quota: &pb::UserQuota) -> String {
+    let whose = match quota.user.as_str() {
+        _ if quota.is_default => "the default quota".into(),
+        "" => "the shared quota".into(),
+        user => format!("the quota of {}", one_line(user)),
+    };
+    match quota.client_id.as_str() {
+        "" => whose,
+        "*" => format!("{whose} for each client id"),
+        id => format!("{whose} for the client id {}", one_line(id)),
+    }
 }
 
 fn per_second(rate: u64) -> String {
@@ -149,11 +189,23 @@ fn per_second(rate: u64) -> String {
 }
 
 fn sentence(quota: &pb::UserQuota) -> String {
-    let unset = if quota.is_default { "no limit" } else { "the default" };
+    let unset = match quota.client_id.as_str() {
+        "" if quota.is_default => "no limit",
+        "" => "the default",
+        _ => "no rate of its own",
+    };
     let [write, read] = [quota.write_bytes_per_second, quota.read_bytes_per_second]
         .map(|rate| rate.map_or_else(|| unset.to_owned(), per_second));
-    let title = title(&quota.user, quota.is_default);
-    format!("{title} on each node: {write} for writing, {read} for reading\n")
+    let requests = quota.requests_per_second.map(|rate| format!(", {rate} requests/s"));
+    let mut text = format!(
+        "{} on each node: {write} for writing, {read} for reading{}\n",
+        title(quota),
+        requests.unwrap_or_default()
+    );
+    if quota.user.is_empty() && !quota.is_default {
+        text += "a user's own rate and the default rate take precedence; name a USER to override them\n";
+    }
+    text
 }
 
 fn table(listed: &pb::ListQuotasResponse) -> String {
@@ -162,12 +214,19 @@ fn table(listed: &pb::ListQuotasResponse) -> String {
         let hint = "no quotas; `duramen quota set USER --write-bytes 1MiB` sets one\n";
         return copies.unwrap_or_else(|| hint.into());
     }
-    let mut rows = vec![["USER", "WRITE", "READ"].map(str::to_owned).to_vec()];
+    let mut rows =
+        vec![["USER", "WRITE", "READ", "REQUESTS", "CLIENT ID"].map(str::to_owned).to_vec()];
     for quota in &listed.quotas {
-        let user = if quota.is_default { "(default)".into() } else { quota.user.clone() };
+        let user = match quota.user.as_str() {
+            _ if quota.is_default => "(default)",
+            "" => "(shared)",
+            user => user,
+        };
         let [write, read] = [quota.write_bytes_per_second, quota.read_bytes_per_second]
             .map(|rate| rate.map_or_else(dash, per_second));
-        rows.push(vec![user, write, read]);
+        let requests = quota.requests_per_second.map_or_else(dash, |rate| format!("{rate}/s"));
+        let client_id = if quota.client_id.is_empty() { dash() } else { quota.client_id.clone() };
+        rows.push(vec![user.into(), write, read, requests, client_id]);
     }
     format!("{}{}", align(&rows), copies.unwrap_or_default())
 }
@@ -192,6 +251,11 @@ mod tests {
         assert!(sentence(&default).ends_with("no limit for reading\n"));
         let text =
             table(&pb::ListQuotasResponse { quotas: vec![default, ada], ..Default::default() });
-        assert_eq!(text, "USER       WRITE   READ\n(default)  1MiB/s  -\nada        1MiB/s  -\n");
+        let expected = "\
+USER       WRITE   READ  REQUESTS  CLIENT ID
+(default)  1MiB/s  -     -         -
+ada        1MiB/s  -     -         -
+";
+        assert_eq!(text, expected);
     }
 }

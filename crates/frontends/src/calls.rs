@@ -1,14 +1,17 @@
 //! Request instrumentation shared by all front ends. Each request is assigned an id, counted, timed and linked to the
 //! client's trace.
 
+use duramen_client::wire::convert::CLIENT_ID_KEY;
 use duramen_client::wire::peer::PeerProof;
 use duramen_net::authenticator::{Credentials, is_basic};
+use duramen_net::clients::ClientLabels;
+use duramen_net::quota::ClientAccount;
 use duramen_observe::metrics::{Outcome, Protocol, ProtocolMetrics};
 use duramen_observe::{
     Begun, Call, CurrentActorMessage, CurrentActorMessageGuard, Instruments, PathId, TraceContext,
     enter as enter_scope,
 };
-use http::header::AUTHORIZATION;
+use http::header::{AUTHORIZATION, USER_AGENT};
 use http::{HeaderMap, HeaderValue};
 use std::sync::Arc;
 
@@ -46,6 +49,13 @@ pub fn credentials(headers: &HeaderMap) -> Credentials<'_> {
     }
 }
 
+/// Extracts the client id and the software from a request's headers.
+pub fn client_labels(headers: &HeaderMap) -> ClientLabels<'_> {
+    let [client_id, software] = [headers.get(CLIENT_ID_KEY), headers.get(USER_AGENT)]
+        .map(|value| value.map(HeaderValue::as_bytes).unwrap_or_default());
+    ClientLabels { client_id, software }
+}
+
 /// Returns the request's `authorization` header if it uses Basic authentication.
 pub fn basic_auth_header(headers: &HeaderMap) -> Option<HeaderValue> {
     headers.get(AUTHORIZATION).filter(|value| is_basic(value.as_bytes())).cloned()
@@ -62,7 +72,11 @@ impl RequestMetricsRecorder {
     /// Starts recording a request, and returns a guard for it. If the guard is dropped before `finish` is called, the
     /// request is recorded as cancelled.
     pub fn open(self: &Arc<Self>, head: CallMethodAndTraceContext) -> InFlightCallGuard {
-        InFlightCallGuard { started_call: self.begin(head), recorder: Some(Arc::clone(self)) }
+        InFlightCallGuard {
+            started_call: self.begin(head),
+            recorder: Some(Arc::clone(self)),
+            account: None,
+        }
     }
 
     /// Starts recording a request for metrics and tracing.
@@ -98,6 +112,7 @@ pub struct InFlightCallGuard {
     started_call: Begun,
     /// The recorder to which the outcome is reported, or `None` once the request has finished.
     recorder: Option<Arc<RequestMetricsRecorder>>,
+    account: Option<ClientAccount>,
 }
 
 impl InFlightCallGuard {
@@ -106,8 +121,17 @@ impl InFlightCallGuard {
         self.started_call.call
     }
 
+    /// Counts the request, and later its outcome, for a client.
+    pub fn count_for(&mut self, account: &ClientAccount) {
+        account.record_request();
+        self.account = Some(account.clone());
+    }
+
     /// Records the request as completed.
     pub fn finish(mut self, outcome: Outcome, error_text: impl FnOnce() -> String) {
+        if let Some(account) = &self.account {
+            account.record_outcome(outcome);
+        }
         if let Some(calls) = self.recorder.take() {
             calls.finish(&self.started_call, outcome, error_text);
         }

@@ -87,7 +87,7 @@ impl KeyValueRequestHandler {
         // Check again, because the permission may have been revoked in the meantime. Errors can reveal data too.
         by.auth.check(Action::Consume, &request.topic)?;
         let found = found.map_err(|_| Refusal::search_deadline())??;
-        self.route.quotas.count_read(by.client_to_charge(), || found.memory.bytes());
+        self.route.quotas.count_read(by.client_to_charge(), &request.topic, found.memory.bytes());
         Ok(found.states)
     }
 
@@ -322,7 +322,7 @@ impl KeyValueRequestHandler {
             .as_ref()
             .map(|it| condition(it, name, topic, partition))
             .transpose()?;
-        self.route.quotas.admit_write(by.client_to_charge(), || record.len_bytes())?;
+        self.route.quotas.admit_write(by.client_to_charge(), name, record.len_bytes())?;
         self.route.admit_flood(name, partition, by.client_to_charge(), || record.len_bytes())?;
         let here = match partition_by_id(&self.route.topics, name, topic.id, partition)? {
             LocalOrRemotePartition::Here(here)

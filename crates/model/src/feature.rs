@@ -75,6 +75,8 @@ pub enum Feature {
     InternalReserve,
     /// Limits on the topics whose names have a given prefix.
     PrefixLimits,
+    /// Quotas that name a client id, or limit requests.
+    ClientQuotas,
 }
 
 impl Feature {
@@ -108,7 +110,8 @@ impl Feature {
             | Self::DirectoryTokens
             | Self::RestoreUnfill
             | Self::InternalReserve
-            | Self::PrefixLimits => 18,
+            | Self::PrefixLimits
+            | Self::ClientQuotas => 18,
         }
     }
 

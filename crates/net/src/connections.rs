@@ -5,9 +5,11 @@
 //! then the one that has been idle for longest. If all are in use, the new one is refused.
 
 use super::listener::ConnectionCounters;
+use super::quota::ClientAccount;
 use super::shards::RegisteredShardRuntime;
 use super::stream::SocketShutdownHandle;
 use duramen_model::{Clock, SystemClock};
+use parking_lot::{Mutex, MutexGuard};
 use slog::{Logger, warn};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -34,6 +36,8 @@ struct ConnectionActivity {
     /// first one.
     last_used_ms: AtomicU64,
     is_closed: AtomicBool,
+    /// The client of the latest request.
+    account: Mutex<Option<ClientAccount>>,
 }
 
 impl ConnectionActivityTracker {
@@ -48,7 +52,12 @@ impl ConnectionActivityTracker {
             authorized,
             last_used_ms: used_ms,
             is_closed,
+            account: Mutex::default(),
         }))
+    }
+
+    pub(crate) fn account(&self) -> MutexGuard<'_, Option<ClientAccount>> {
+        self.0.account.lock()
     }
 
     /// Records the start of a call, which stays open until the returned guard is dropped.
@@ -130,6 +139,8 @@ pub(super) struct OpenConnectionGuard {
 
 impl Drop for OpenConnectionGuard {
     fn drop(&mut self) {
+        // The table keeps the tracker until the next connection arrives.
+        self.slot.account().take();
         if !self.slot.0.is_closed.swap(true, Ordering::Relaxed) {
             self.counters.record_closed();
         }

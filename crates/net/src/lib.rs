@@ -7,6 +7,7 @@ pub mod bound_socket;
 pub mod browser;
 pub mod call_limit;
 mod certificate_watch;
+pub mod clients;
 pub mod connections;
 pub mod counted;
 pub(crate) mod denials;

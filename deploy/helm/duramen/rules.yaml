@@ -295,6 +295,13 @@ groups:
           summary: Requests are rejected or delayed because of load.
           description: At {{ or $labels.name $labels.instance }}{{ with $labels.topic }}, for the topic {{ . }}{{ end }}.
           runbook: docs/runbooks.md#a-client-is-noisy
+      - alert: DuramenHeavyClient
+        expr: duramen_alert_culprit{job!="", kind="heavy_client"}
+        labels: {severity: warning}
+        annotations:
+          summary: Clients read far more than usual, or send far more requests.
+          description: At {{ or $labels.name $labels.instance }}; duramen clients names them.
+          runbook: docs/runbooks.md#a-client-is-noisy
       - alert: DuramenBadClient
         expr: duramen_alert_culprit{job!="", kind="bad_client"}
         labels: {severity: warning}

@@ -4,6 +4,7 @@
 //! often, it also collects the problems that `cluster health` and `explain node` report. It reads only
 //! state that partitions publish, so it keeps working while a shard thread or a disk hangs.
 
+mod heavy_clients;
 mod maintenance;
 mod reactions;
 
@@ -23,6 +24,7 @@ use duramen_ops::settings::AlertSettings;
 use duramen_runtime::replicas::partition::RunningReplica;
 use duramen_runtime::tree::task;
 use duramen_supervision::Supervisor;
+use heavy_clients::HeavyClientWatch;
 use reactions::{AutomaticAlertAction, ThrottleClientReaction, UnhealthyNodeLabeler};
 use slog::{Logger, info, warn};
 use std::cell::RefCell;
@@ -120,6 +122,7 @@ impl AlertEvaluator {
     async fn evaluate_alerts(&self, lasting: &RefCell<LastingProblems>) {
         let mut watches = BTreeMap::new();
         let mut reactions = self.reactions();
+        let mut heavy_clients = HeavyClientWatch::new();
         let mut stops = AnnouncedNodeShutdowns::default();
         loop {
             tokio::time::sleep(self.settings.interval).await;
@@ -149,6 +152,7 @@ impl AlertEvaluator {
                 self.metrics.queue.problems(),
                 self.metrics.checker.problems(),
                 lasting.borrow().list(),
+                heavy_clients.observe(self.metrics.limits.quotas.clients()).into_iter().collect(),
             ];
             let changed = alerts.services.update(problems.concat(), self.clock.wall());
             for ServiceAlert { kind, problem, ended, .. } in changed {

@@ -73,6 +73,8 @@ pub struct ClusterStateSeenByNode {
     pub missing_listeners: BTreeMap<String, Vec<String>>,
     /// The clients that quotas are throttling.
     pub throttled_clients: Vec<super::ThrottledClientInfo>,
+    /// A sentence for each kind of traffic that is heavy, which names its heaviest client.
+    pub heavy_clients: Vec<String>,
     /// The nodes that are running more than once under the same identity.
     pub duplicates: Vec<Duplicate>,
     /// The clocks that are far off, each with its description.

@@ -1,4 +1,4 @@
-//! Lists the clients that quotas are throttling. Throttling is not a problem of the node, so these clients are listed
+//! Lists the heaviest clients, and those that quotas are throttling. Neither is a problem of the node, so they are listed
 //! in addition to any other explanation.
 
 use super::rules::LISTED_PER_KIND_MAX;
@@ -16,11 +16,14 @@ pub struct ThrottledClientInfo {
     pub throttled_for: Duration,
 }
 
-/// Adds the throttled clients to the node's explanation.
-pub(super) fn with_throttled_clients(
-    mut node: Explanation,
-    facts: &NodeDiagnosticSnapshot,
-) -> Explanation {
+/// Adds the heavy and the throttled clients to the node's explanation.
+pub(super) fn with_clients(mut node: Explanation, facts: &NodeDiagnosticSnapshot) -> Explanation {
+    node.also.extend(facts.cluster.heavy_clients.iter().map(|sentence| Explanation {
+        sentence: sentence.clone(),
+        next: "the node serves it as fast as it can".into(),
+        advice: "only if others are slow: duramen clients, then duramen quota set".into(),
+        ..Explanation::blank(&format!("{}/frontends", facts.tree.path), Reason::Serving)
+    }));
     let throttled = &facts.cluster.throttled_clients;
     node.also.extend(
         throttled.iter().take(LISTED_PER_KIND_MAX).map(|one| explain_throttling(one, facts)),

@@ -50,7 +50,7 @@ fn explain_subject(subject: &Subject, facts: &NodeDiagnosticSnapshot) -> Option<
             let mut whole = node(facts);
             whole.also.extend(probation(facts));
             whole.also.extend(memory::holders(facts));
-            Some(super::quotas::with_throttled_clients(whole, facts))
+            Some(super::quotas::with_clients(whole, facts))
         }
         Subject::Partition(name) => {
             let here = facts.partitions.iter().find(|known| known.name() == name);

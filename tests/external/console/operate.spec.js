@@ -69,8 +69,8 @@ test("set and delete quotas", async ({ page, nodes }) => {
   await press("Save");
   await expect(page.getByRole("row", { name: "bob" })).toContainText("by default");
   expect(stored()).toEqual([
-    ["", true, null, 4e6],
-    ["carol", false, 1.5 * 2 ** 20, null],
+    ["", true, null, 4e6, "", null],
+    ["carol", false, 1.5 * 2 ** 20, null, "", null],
   ]);
   await look(page, "users");
 
@@ -83,7 +83,47 @@ test("set and delete quotas", async ({ page, nodes }) => {
   await choose("default", "Delete quota");
   await press("Delete");
   await sees("Deleted the default quota");
-  expect(stored()).toEqual([["carol", false, null, 1024]]);
+  expect(stored()).toEqual([["carol", false, null, 1024, "", null]]);
+
+  await press("New quota");
+  await type("User", "carol");
+  await type("Client id", "poll");
+  await type("Requests per second", "20");
+  await press("Save");
+  await sees("Set the quota of carol for the client id poll");
+  expect(stored()[1]).toEqual(["carol", false, null, null, "poll", 20]);
+  await choose("carol poll", "Delete quota");
+  await press("Delete");
+  await sees("Deleted the quota of carol for the client id poll");
+  expect(stored()).toEqual([["carol", false, null, 1024, "", null]]);
+});
+
+test("Clients names the heaviest writer and sender of requests", async ({ page, nodes }) => {
+  await nodes.start();
+  /** @type {(id: string, value: string) => Promise<unknown>} */
+  const write = (id, value) =>
+    page.request.post(`${nodes.urls[0]}v1/topics/log/records`, {
+      headers: { "duramen-client-id": id, "user-agent": "a test" },
+      data: { records: [{ value }] },
+    });
+  const first = page.getByRole("row").nth(1);
+  /** @param {RegExp} expected */
+  const untilFirstIs = (expected) =>
+    expect(async () => {
+      await Promise.all([
+        write("<b>import", "x".repeat(100_000)),
+        ...Array.from({ length: 20 }, () => write("poll", "x")),
+      ]);
+      expect(await first.innerText({ timeout: 1000 })).toMatch(expected);
+    }).toPass();
+  await page.goto(`${nodes.urls[0]}#/clients`);
+  await untilFirstIs(/<b>import.*KiB\/s.*log/s);
+  await look(page, "clients");
+  await page.getByLabel("Sort by").selectOption("requests");
+  await untilFirstIs(/poll/);
+  await page.getByLabel("Filter clients").fill("IMPORT");
+  await untilFirstIs(/import/);
+  await expect(page.getByRole("row")).toHaveCount(2);
 });
 
 test("the overview has the age of the last backup", async ({ page, nodes }) => {

@@ -170,7 +170,7 @@ test("the quota dialog reads rates as the command line does", async ({ page }) =
   await type("Read per second", "none");
   await press("Save");
   await sees("Set the quota of carol");
-  expect(stored()).toEqual([["carol", false, 10_000, null]]);
+  expect(stored()).toEqual([["carol", false, 10_000, null, "", null]]);
 });
 
 test("Settings has the current log level, and finds variables and flags", async ({ page }) => {

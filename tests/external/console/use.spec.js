@@ -74,7 +74,7 @@ test("a token permits in the console what it permits elsewhere", async ({ page, 
   await produce("forbidden");
   await expect(page.getByRole("alert")).toContainText(/alice.*produce/);
   await press("Close");
-  for (const name of ["Actors", "Settings", "Crashes", "Alerts", "Services", "Cluster", "Access"]) {
+  for (const name of ["Actors", "Settings", "Crashes", "Alerts", "Clients", "Services", "Cluster", "Access"]) {
     await page.goto(`${nodes.urls[0]}#/${name.toLowerCase()}`);
     await expect(page.locator("[aria-current]").first()).toHaveText(name);
     await sees("Not permitted");

@@ -2,6 +2,7 @@
 
 mod audit;
 mod certificates;
+mod clients;
 mod cluster;
 mod groups;
 mod kafka;

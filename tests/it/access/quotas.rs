@@ -57,7 +57,7 @@ fn rates(user: &str, write: Option<u64>, read: Option<u64>) -> pb::SetQuotaReque
         is_default: user.is_empty(),
         write_bytes_per_second: write,
         read_bytes_per_second: read,
-        copy_bytes_per_second: None,
+        ..Default::default()
     }
 }
 
@@ -104,7 +104,7 @@ fn a_quota_set_at_a_follower_limits_one_direction_of_one_user_at_every_node() {
     let audit = || std::fs::read_to_string(node.data_dir().join("audit/current.jsonl"));
     until("it is audited", || audit().is_ok_and(|log| log.contains("write 1 bytes per second")));
 
-    let delete = pb::DeleteQuotaRequest { user: "ada".into(), is_default: false };
+    let delete = pb::DeleteQuotaRequest { user: "ada".into(), ..Default::default() };
     block_on(admin.delete_quota(delete.clone())).unwrap();
     assert_eq!([0; 2].map(|_| writes(&issuer, node, "ada")), [200; 2]);
     assert!(!explained().contains("throttled"));
@@ -194,7 +194,7 @@ fn kafkas_requests_change_and_describe_the_same_quotas() {
     ];
     let unsupported = Some(KafkaCode::PolicyViolation);
     let wrong = Some(KafkaCode::InvalidRequest);
-    let codes = [&[None; 2][..], &[unsupported; 3], &[wrong; 4]].concat();
+    let codes = [&[None; 3][..], &[unsupported; 2], &[wrong; 4]].concat();
     assert_eq!(alter(root, changes.clone(), true), codes);
     assert!(described(root, 2, None).is_empty(), "a trial changes nothing");
     assert_eq!(alter(root, changes, false), codes);
@@ -206,8 +206,27 @@ fn kafkas_requests_change_and_describe_the_same_quotas() {
     assert!(described(root, 0, Some("bob")).is_empty());
     assert_eq!(alter(root, vec![entry("user", Some("ada"), &[(READ, -1.0)])], false), [None]);
     let listed = block_on(issuer.admin(node.rpc_addr()).list_quotas(pb::ListQuotasRequest {}));
-    let ada = listed.unwrap().quotas.remove(1);
+    let [_, ada, app] = &listed.unwrap().quotas[..] else { panic!("three quotas") };
+    assert_eq!((&*app.client_id, app.write_bytes_per_second), ("app", Some(1)));
     assert_eq!((ada.write_bytes_per_second, ada.read_bytes_per_second), (Some(1000), None));
+
+    let mut both = entry("user", Some("ada"), &[(READ, 7.0)]);
+    both.entity
+        .push(EntityData::default().with_entity_type("client-id".into()).with_entity_name(None));
+    assert_eq!(alter(root, vec![both], false), [None]);
+    assert_eq!(
+        described(root, 0, Some("ada")),
+        [format!("ada {WRITE}=1000"), format!("ada {READ}=7")]
+    );
+    let any_id = ComponentData::default()
+        .with_entity_type("client-id".into())
+        .with_match_type(2)
+        .with_match(None);
+    let filter = DescribeClientQuotasRequest::default().with_components(vec![any_id]);
+    let found = [false, true].map(|is_strict| {
+        block_on(root.ask(1, &filter.clone().with_strict(is_strict))).entries.unwrap().len()
+    });
+    assert_eq!(found, [2, 1]);
 }
 
 #[test]

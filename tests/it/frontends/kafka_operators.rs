@@ -96,7 +96,7 @@ fn every_version_says_what_the_node_has_and_invalid_changes_are_rejected() {
             let entry = alter_client_quotas_request::EntryData::default()
                 .with_entity(vec![
                     alter_client_quotas_request::EntityData::default()
-                        .with_entity_type("client-id".into()),
+                        .with_entity_type("ip".into()),
                 ])
                 .with_ops(vec![Default::default()]);
             let change = AlterClientQuotasRequest::default().with_entries(vec![entry]);

@@ -110,7 +110,10 @@ impl Action {
             Self::MovePartitions => moves::move_partitions(cluster, &topic.name(), chance).await,
             Self::CancelLeave => moves::cancel_leave(cluster, chance).await,
             Self::Maintenance => maintenance::restart_one_node(cluster, chance).await,
-            Self::LimitPrefix => limits::race_for_topics(cluster).await,
+            Self::LimitPrefix => {
+                limits::limit_client_id(cluster).await;
+                limits::race_for_topics(cluster).await;
+            }
             Self::AddAndRemoveNode => {
                 let _topology = cluster.topology.lock().await;
                 let node = nodes::join(cluster).await;
@@ -216,7 +219,7 @@ async fn change_replication(cluster: &Cluster, topic: &TrackedTopic, chance: &mu
     }
 }
 
-/// Sets the two rates of the default quota one after the other, and then deletes the quota.
+/// Sets the rates of the default quota one after the other, and then deletes the quota.
 async fn change_quotas(cluster: &Cluster) {
     let write = Some(QUOTA_BYTES_PER_SECOND);
     let read = Some(2 * QUOTA_BYTES_PER_SECOND);
@@ -231,10 +234,10 @@ async fn change_quotas(cluster: &Cluster) {
     }
     cluster.hurry();
     let quota = pb::UserQuota {
-        user: String::new(),
         is_default: true,
         write_bytes_per_second: write,
         read_bytes_per_second: read,
+        ..Default::default()
     };
     expect_default_quota(cluster, Some(quota)).await;
     let request = pb::DeleteQuotaRequest { is_default: true, ..Default::default() };

@@ -47,3 +47,22 @@ pub async fn race_for_topics(cluster: &Cluster) {
     })
     .await;
 }
+
+/// Sets a quota that only the current protocol can store. No client has its id.
+pub async fn limit_client_id(cluster: &Cluster) {
+    let request = pb::SetQuotaRequest {
+        client_id: PREFIX.into(),
+        requests_per_second: Some(1),
+        ..Default::default()
+    };
+    let set = async |mut admin: Admin| admin.set_quota(request.clone()).await;
+    apply_change(cluster, "a client id is limited", set).await;
+    eventually(cluster, "the quota of a client id is listed", async || {
+        let listed = cluster.admin().await?.list_quotas(pb::ListQuotasRequest {}).await;
+        let quotas = listed.map_err(|error| error.to_string())?.quotas;
+        let is_set =
+            |it: &pb::UserQuota| it.client_id == PREFIX && it.requests_per_second == Some(1);
+        Ok((!quotas.iter().any(is_set)).then(|| format!("{quotas:?}")))
+    })
+    .await;
+}

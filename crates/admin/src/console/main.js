@@ -14,6 +14,7 @@ import { learnNames } from "./names.js";
 import { access } from "./pages/access.js";
 import { actors } from "./pages/actors.js";
 import { alerts } from "./pages/alerts.js";
+import { clients } from "./pages/clients.js";
 import { cluster } from "./pages/cluster.js";
 import { crash } from "./pages/crash.js";
 import { crashes } from "./pages/crashes.js";
@@ -55,6 +56,7 @@ const MENU = [
   ["Queues", { queues }, "M2 4v8M5.5 4v8M9 8h6M12 5l3 3-3 3"],
   ["Services", { services }, "M8 1.5a6.5 6.5 0 1 0 .01 0c-4 3-4 10 0 13c4-3 4-10 0-13M2 8h12"],
   ["Cluster", { cluster }, "M2 2h12v5H2zM2 9.5h12v5H2zM5 4.5h0M5 12h0"],
+  ["Clients", { clients }, "M2 3h12v8H2zM8 11v3M5 14h6"],
   ["Users", { users }, "M8 2a2.75 2.75 0 1 0 .01 0M2.5 14.5c0-6 11-6 11 0"],
   ["Access", { access }, "M3 7h10v7H3zM5 7V5a3 3 0 0 1 6 0v2"],
   ["Actors", { actors }, "M2 2h5v3H2zM4 5v8h5M4 8h5M9 6.5h5v3H9zM9 11.5h5v3H9z"],
@@ -70,6 +72,7 @@ const MENU = [
  */
 const NEEDS = {
   Cluster: ["describe"],
+  Clients: ["observe"],
   Users: ["describe", "admin"],
   Access: ["admin"],
   Actors: ["observe"],

@@ -1,4 +1,4 @@
-// Collects the data that each node only has about itself: alerts, disk usage and throughput.
+// Collects the data that each node only has about itself: alerts, clients, disk usage and throughput.
 
 /** @import {Alert, AlertsResponse, MetadataResponse, UsageResponse} from "duramen" */
 import { call, observe, optional } from "./api.js";
@@ -84,6 +84,12 @@ export async function allAlerts(known) {
 export function allUsage(cluster) {
   const nodes = cluster.nodes.map(({ id }) => id);
   return askEach(cluster, nodes, "The throughput of", (node) => call("Observe/Usage", {}, { node }));
+}
+
+/** Returns the clients of all nodes, by node id. @param {MetadataResponse} cluster */
+export function allClients(cluster) {
+  const nodes = cluster.nodes.map(({ id }) => id);
+  return askEach(cluster, nodes, "The clients of", (node) => call("Observe/ListClients", {}, { node }));
 }
 
 /** The counters of each member at the last poll. @type {Map<number, UsageResponse>} */

@@ -67,6 +67,7 @@ impl AdminServices for GrpcServices {
                 drain: drain.clone(),
                 dns_faults: self.dns_faults.clone(),
                 kafka_faults: backend.kafka_faults.clone(),
+                quotas: backend.quotas.clone(),
             };
             services.push(BoxedService::new(ObserveServer::new(observe)));
         }

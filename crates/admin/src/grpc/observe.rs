@@ -15,8 +15,10 @@ use duramen_frontends::kafka::KafkaFaults;
 use duramen_metadata::access::{ANYONE, Action as AclAction};
 use duramen_model::{Clock, Proof};
 use duramen_net::authenticator::{CachedPermissions, CallerAuthorizer};
+use duramen_net::clients::ClientReport;
 use duramen_net::drain::GracefulShutdownSignal;
 use duramen_net::proxy::ProxiedRequest;
+use duramen_net::quota::ClientQuotaEnforcer;
 use duramen_observe::{Pattern, Tap, TapFilter};
 use futures_util::FutureExt;
 use std::sync::Arc;
@@ -47,6 +49,7 @@ pub struct ObserveService {
     /// The faults injected into DNS responses, or `None` if the node has no DNS port.
     pub dns_faults: Option<DnsFaults>,
     pub kafka_faults: KafkaFaults,
+    pub quotas: ClientQuotaEnforcer,
 }
 
 impl ObserveService {
@@ -99,6 +102,30 @@ pub(super) fn check_local_caller(extensions: &Extensions) -> Result<(), Refusal>
             Err(Refusal::unauthenticated_proxied())
         }
         _ => Ok(()),
+    }
+}
+
+fn client_traffic(
+    ClientReport { identity, connections, rates, topics }: ClientReport,
+) -> pb::ClientTraffic {
+    let topics = topics.into_iter().map(|topic| pb::TopicTraffic {
+        name: topic.name,
+        write_bytes: topic.written,
+        read_bytes: topic.read,
+    });
+    pb::ClientTraffic {
+        user: identity.user.as_deref().unwrap_or_default().into(),
+        client_id: identity.client_id.to_string(),
+        address: identity.address.to_string(),
+        protocol: identity.protocol.into(),
+        software: identity.software.to_string(),
+        connections: connections as u32,
+        write_bytes: rates.written,
+        read_bytes: rates.read,
+        requests: rates.requests,
+        errors: rates.errors,
+        throttled: rates.throttled,
+        topics: topics.collect(),
     }
 }
 
@@ -221,6 +248,14 @@ impl pb::observe_server::Observe for ObserveService {
             appended_records: usage.appended_records,
             appended_bytes: usage.appended_bytes,
         }))
+    }
+
+    async fn list_clients(
+        &self,
+        _: Request<pb::ListClientsRequest>,
+    ) -> GrpcResult<pb::ListClientsResponse> {
+        let clients = self.quotas.clients().list().into_iter().map(client_traffic).collect();
+        Ok(Response::new(pb::ListClientsResponse { clients }))
     }
 
     async fn list_plugins(

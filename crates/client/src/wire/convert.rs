@@ -9,6 +9,8 @@ pub const MESSAGE_BYTES_MAX_KEY: &str = "duramen-message-bytes-max";
 
 /// The metadata key with which a client asks the node to record its appends in the audit log. The value is ignored.
 pub const AUDIT_KEY: &str = "duramen-audit";
+/// The header in which a gRPC or HTTP client names itself, as Kafka's clients do with `client.id`.
+pub const CLIENT_ID_KEY: &str = "duramen-client-id";
 
 /// The metadata key for the id of the member to which a node must relay a call.
 pub const RELAY_TO_KEY: &str = "duramen-node";

@@ -440,7 +440,7 @@ impl From<ResponseMemoryShortage> for Refusal {
 impl From<QuotaViolation> for Refusal {
     fn from(error: QuotaViolation) -> Self {
         let reason = match error.quota {
-            QuotaKind::Requests => "REQUEST_QUOTA",
+            QuotaKind::Requests | QuotaKind::UserRequests => "REQUEST_QUOTA",
             QuotaKind::Bytes | QuotaKind::WriteBytes | QuotaKind::ReadBytes => "BYTE_QUOTA",
         };
         let refusal = Self::new(Code::ResourceExhausted, reason, error.to_string());

@@ -28,6 +28,8 @@ pub struct ManifestFile {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) quotas: Section<Quota>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) client_quotas: Option<Vec<Located<ClientQuota>>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) topics: Section<Topic>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) namespaces: Section<Namespace>,
@@ -86,6 +88,23 @@ pub(super) struct Quota {
     pub write_bytes: Option<Located<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub read_bytes: Option<Located<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub requests: Option<u64>,
+}
+
+/// The quota of a client id. Without a user, all users share it.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ClientQuota {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    pub client_id: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub write_bytes: Option<Located<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub read_bytes: Option<Located<String>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub requests: Option<u64>,
 }
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -1,6 +1,6 @@
 //! Turns the texts of manifests into one request for a plan.
 
-use super::format::{Acl, Limits, Located, ManifestFile, Quota, Section, Topic, User};
+use super::format::{Acl, ClientQuota, Limits, Located, ManifestFile, Quota, Section, Topic, User};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::ANYONE;
 use duramen_ops::settings::{ByteSize, parse_duration};
@@ -82,6 +82,16 @@ impl ManifestReader {
             let quota = Some(self.quota(name.value, quota));
             self.manifest.quotas.push(pb::DeclaredQuota { origin, quota });
         }
+        for Located { line, value } in file.client_quotas.into_iter().flatten() {
+            let ClientQuota { user, client_id, write_bytes, read_bytes, requests } = value;
+            if client_id.is_empty() || user.as_ref().is_some_and(String::is_empty) {
+                self.report(line, "a user or a client id must not be empty");
+            }
+            let quota =
+                self.quota(user.unwrap_or_default(), Quota { write_bytes, read_bytes, requests });
+            let quota = Some(pb::UserQuota { client_id, ..quota });
+            self.manifest.quotas.push(pb::DeclaredQuota { origin: self.origin(line), quota });
+        }
         for (prefix, limits) in entries(file.limits) {
             let origin = self.origin(prefix.line);
             let limits = Some(self.limits(prefix.value, limits));
@@ -97,7 +107,7 @@ impl ManifestReader {
             (ManifestSection::Users, file.users.is_some()),
             (ManifestSection::Roles, file.roles.is_some()),
             (ManifestSection::Acls, file.acls.is_some()),
-            (ManifestSection::Quotas, file.quotas.is_some()),
+            (ManifestSection::Quotas, file.quotas.is_some() || file.client_quotas.is_some()),
             (ManifestSection::Limits, file.limits.is_some()),
         ];
         for prefix in self.prefixes(file.prefixes.as_deref()) {
@@ -167,6 +177,8 @@ impl ManifestReader {
             is_default,
             write_bytes_per_second: self.parse(quota.write_bytes, bytes),
             read_bytes_per_second: self.parse(quota.read_bytes, bytes),
+            requests_per_second: quota.requests,
+            client_id: String::new(),
         }
     }
 

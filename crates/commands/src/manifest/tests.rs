@@ -125,7 +125,8 @@ proptest! {
     #[test]
     fn an_export_is_read_back_unchanged(name in name(), text in name(), number in 1..u32::MAX, is_deny: bool) {
         let setting = pb::DeclaredSetting { name: name.clone(), value: text.clone(), ..Default::default() };
-        let quota = pb::UserQuota { user: format!("u{name}"), read_bytes_per_second: Some(number.into()), ..Default::default() };
+        let client_id = if is_deny { format!("c{text}") } else { String::new() };
+        let quota = pb::UserQuota { user: format!("u{name}"), client_id, requests_per_second: Some(number.into()), read_bytes_per_second: Some(number.into()), ..Default::default() };
         let limits = pb::PrefixLimits { prefix: name.clone(), retention_ms_max: Some(number.into()), ..Default::default() };
         let exported = pb::Manifest {
             topics: vec![pb::DeclaredTopic { name: name.clone(), partitions: number, replication_factor: 3, settings: vec![setting], ..Default::default() }],

@@ -1,7 +1,7 @@
 //! Turns a node's description of its cluster into a manifest's file.
 
 use super::format::{
-    Acl, Effect, Limits, Located, ManifestFile, Namespace, Quota, Section, Topic, User,
+    Acl, ClientQuota, Effect, Limits, Located, ManifestFile, Namespace, Quota, Section, Topic, User,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::ANYONE;
@@ -18,6 +18,8 @@ impl ManifestFile {
                 Acl { subject, object, actions, effect }.into()
             },
         );
+        let (quotas, client_quotas): (Vec<_>, Vec<_>) =
+            quotas.into_iter().filter_map(|it| it.quota).partition(|it| it.client_id.is_empty());
         Self {
             prefixes: Some(
                 prefixes.iter().map(|prefix| format!("{prefix}{ANYONE}").into()).collect(),
@@ -27,7 +29,9 @@ impl ManifestFile {
             users: section(users.into_iter().map(|it| (it.name, User::default()))),
             roles: section(roles.into_iter().map(|it| (it.name, it.members))),
             acls: (acls.len() > 0).then(|| acls.collect()),
-            quotas: section(quotas.into_iter().filter_map(|it| it.quota).map(quota_entry)),
+            quotas: section(quotas.into_iter().map(quota_entry)),
+            client_quotas: (!client_quotas.is_empty())
+                .then(|| client_quotas.into_iter().map(client_quota).collect()),
             topics: section(topics.into_iter().map(topic_entry)),
             namespaces: section(
                 namespaces
@@ -61,8 +65,16 @@ fn quota_entry(quota: pb::UserQuota) -> (String, Quota) {
     let keys = Quota {
         write_bytes: quota.write_bytes_per_second.map(size),
         read_bytes: quota.read_bytes_per_second.map(size),
+        requests: quota.requests_per_second,
     };
     (if quota.is_default { ANYONE.into() } else { quota.user }, keys)
+}
+
+fn client_quota(quota: pb::UserQuota) -> Located<ClientQuota> {
+    let client_id = quota.client_id.clone();
+    let (user, Quota { write_bytes, read_bytes, requests }) = quota_entry(quota);
+    let user = (!user.is_empty()).then_some(user);
+    ClientQuota { user, client_id, write_bytes, read_bytes, requests }.into()
 }
 
 fn limits_entry(limits: pb::PrefixLimits) -> (String, Limits) {

@@ -121,8 +121,28 @@ impl NodeAddress {
             .unwrap_or_else(|| addresses(&self.addr).swap_remove(0))
     }
 
+    /// Runs `attempt` at the first reachable node, and after a failure at each further one. If all fail, returns the first
+    /// failure.
+    pub async fn at_first_usable<T>(
+        &self,
+        attempt: impl AsyncFn(&Self) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let first_failure = match attempt(self).await {
+            Ok(done) => return Ok(done),
+            Err(failure) => failure,
+        };
+        let mut remaining = self.remaining();
+        while let Some(next) = remaining {
+            if let Ok(done) = attempt(&next).await {
+                return Ok(done);
+            }
+            remaining = next.remaining();
+        }
+        Err(first_failure)
+    }
+
     /// Returns the addresses that follow the connected node's address in the list, or `None` if there are none.
-    pub fn remaining(&self) -> Option<Self> {
+    fn remaining(&self) -> Option<Self> {
         let reached = self.connected_address.get()?;
         let given = addresses(&self.addr).into_iter();
         let addr: Vec<_> = given.skip_while(|address| address != reached).skip(1).collect();

@@ -10,7 +10,9 @@ use duramen_api::partition::{Ack, PendingAck, ProduceError};
 use duramen_cluster::peers::connection_pool::is_forwarded;
 use duramen_cluster::peers::renewal::{ReconnectSignal, reconnect_status};
 use duramen_cluster::refusal::Refusal;
+use duramen_net::authenticator::CallerAuthorizer;
 use duramen_net::drain::{GracefulShutdownPoller, GracefulShutdownSignal};
+use duramen_net::quota::ClientAccount;
 use duramen_observe::Begun;
 use duramen_observe::metrics::Outcome;
 use std::collections::VecDeque;
@@ -86,6 +88,7 @@ pub struct ProduceResponseStream<D: ProduceStreamProtocol> {
     calls: Arc<RequestMetricsRecorder>,
     /// The gRPC method and the trace context for each request's metrics and traces.
     labels: CallMethodAndTraceContext,
+    account: Option<ClientAccount>,
 }
 
 impl<D: ProduceStreamProtocol> ProduceResponseStream<D> {
@@ -98,6 +101,7 @@ impl<D: ProduceStreamProtocol> ProduceResponseStream<D> {
         calls: &Arc<RequestMetricsRecorder>,
     ) -> Self {
         let labels = call.extensions().get().copied().unwrap_or_default();
+        let account = call.extensions().get().and_then(CallerAuthorizer::account).cloned();
         let reconnect = if is_forwarded(call.metadata().as_ref()) {
             ReconnectSignal::of(call.extensions()).map(GracefulShutdownSignal::poller)
         } else {
@@ -115,6 +119,7 @@ impl<D: ProduceStreamProtocol> ProduceResponseStream<D> {
             reconnect,
             calls: Arc::clone(calls),
             labels,
+            account,
         }
     }
 
@@ -174,6 +179,9 @@ impl<D: ProduceStreamProtocol> ProduceResponseStream<D> {
         let tag = self.protocol.tag(&request);
         let lane = self.protocol.lane(&request);
         let begun = self.calls.begin(self.labels);
+        if let Some(account) = &self.account {
+            account.record_request();
+        }
         self.pause_if_newest_rejected(lane, cx);
         let waiting = match self.propose(prepared.map(|()| request), lane, &begun) {
             Ok(ack) => OutstandingProduceAck::Ack(ack),
@@ -215,7 +223,10 @@ impl<D: ProduceStreamProtocol> ProduceResponseStream<D> {
         }
         let proposed = {
             let _for_it = self.calls.enter(begun.call);
-            request.and_then(|request| self.protocol.propose(request))
+            request.and_then(|request| {
+                self.account.as_ref().map_or(Ok(()), ClientAccount::admit_request)?;
+                self.protocol.propose(request)
+            })
         };
         if let Err(refusal) = &proposed {
             let paused = self.pauses.begin(lane, refusal, Instant::now());
@@ -276,6 +287,9 @@ impl<D: ProduceStreamProtocol> Stream for ProduceResponseStream<D> {
             Ok(_) => calls.finish(&begun, Outcome::Ok, String::new),
             Err(refusal) => {
                 calls.finish(&begun, refusal.outcome(), || refusal.message().to_owned());
+                if let Some(account) = &this.account {
+                    account.record_outcome(refusal.outcome());
+                }
                 let paused = this.pauses.record_rejection_sent(lane, refusal, Instant::now());
                 this.end_if_pause_failed(paused);
             }

@@ -100,8 +100,8 @@ impl PartitionReadCursor {
     }
 
     /// Charges the bytes read to the client's quota.
-    pub fn charge_quota(&self, bytes: impl FnOnce() -> usize) {
-        self.quotas.count_read(self.permissions.client(), bytes);
+    pub fn charge_quota(&self, bytes: usize) {
+        self.quotas.count_read(self.permissions.client(), &self.topic, bytes);
     }
 
     /// Reserves memory for a read of up to `wanted` bytes, waiting if necessary.
@@ -118,7 +118,7 @@ impl PartitionReadCursor {
 
     /// Waits while the client is over its quota. An open stream is throttled rather than closed.
     pub async fn wait_for_quota(&self) -> Result<(), Refusal> {
-        if self.quotas.throttle(self.permissions.client(), Flow::Read, 0, || 0).is_zero() {
+        if self.quotas.throttle(self.permissions.client(), Flow::Read, 0, 0).is_zero() {
             return Ok(());
         }
         self.set_wait_reason(ReaderWait::Node);

@@ -10,7 +10,7 @@ use super::relay::{self, GrpcCallForwarder};
 use super::reply::{self, CallGuards, StatusRewritingResponseBody, rewrite_response};
 use crate::calls::{
     CallMethodAndTraceContext, InFlightCallGuard, RequestMetricsRecorder, basic_auth_header,
-    credentials,
+    client_labels, credentials,
 };
 use duramen_client::wire::pb::duramen::v1::log_server as duramen;
 use duramen_client::wire::pb::log::v1::log_server as log_v1;
@@ -18,10 +18,13 @@ use duramen_cluster::peers::connection_pool::is_forwarded;
 use duramen_cluster::peers::renewal::ReconnectSignal;
 use duramen_cluster::refusal::Refusal;
 use duramen_metadata::access::Denied;
-use duramen_net::authenticator::{Authenticator, Credentials, PasswordCheckResult, RequiredAccess};
+use duramen_net::authenticator::{
+    Authenticator, CallerAuthorizer, Credentials, PasswordCheckResult, RequiredAccess,
+};
 use duramen_net::call_limit::{CallPermit, ConcurrentCallLimiter, OpenCallCounter, TooManyCalls};
 use duramen_net::connections::{ConnectionActivityTracker, OpenCallCountGuard};
 use duramen_net::drain_on_drop::DrainOnDropBody;
+use duramen_net::quota::ClientQuotaEnforcer;
 use duramen_net::request_body::{
     BodyMemoryBudget, MessageSizeLimit, RequestBody, RequestBodyReadError,
 };
@@ -97,6 +100,7 @@ pub struct GrpcDispatcher {
     other_services: Arc<NamedServices>,
     calls: Arc<RequestMetricsRecorder>,
     authenticator: Arc<Authenticator>,
+    quotas: ClientQuotaEnforcer,
     limits: GrpcAdmissionLimits,
     /// The counters that limit this connection's open calls: one each for clients, other nodes and queue workers.
     call_limits: [OpenCallCounter; 3],
@@ -152,6 +156,7 @@ impl GrpcDispatcher {
         duramen: duramen::LogServer<DuramenLogService>,
         calls: Arc<RequestMetricsRecorder>,
         authenticator: Arc<Authenticator>,
+        quotas: ClientQuotaEnforcer,
         limits: GrpcAdmissionLimits,
     ) -> Self {
         let others = Arc::default();
@@ -165,6 +170,7 @@ impl GrpcDispatcher {
             other_services: others,
             calls,
             authenticator,
+            quotas,
             limits,
             call_limits,
             client,
@@ -290,9 +296,20 @@ impl GrpcDispatcher {
         if let Some(reconnect) = &self.reconnect {
             call.extensions_mut().insert(reconnect.clone());
         }
-        let open = self.begin_call(&mut call, method);
-        let response =
-            move |reply, client, guards| GrpcResponseFuture { reply, client, open, guards };
+        let mut open = self.begin_call(&mut call, method);
+        let (reply, client, guards) = self.start_call(call, method, password, open.as_mut());
+        GrpcResponseFuture { reply, client, open, guards }
+    }
+
+    /// Admits a call, and passes it on. Returns its response, the client whose invalid requests are to be recorded, and
+    /// the guards to hold until the response ends.
+    fn start_call(
+        &self,
+        mut call: GrpcHttpRequest,
+        method: &Method,
+        password: Option<&PasswordCheckResult>,
+        open: Option<&mut InFlightCallGuard>,
+    ) -> (BoxFuture<GrpcHttpResponse, Infallible>, Option<ConnectedClient>, CallGuards) {
         let uri = call.uri().clone();
         let service = uri.path().strip_prefix('/').and_then(|path| path.split_once('/'));
         let name = service.map(|(name, _)| name);
@@ -301,18 +318,20 @@ impl GrpcDispatcher {
         {
             reserved.store(true, Ordering::Release);
             if uri.path() != PROBE {
-                return response(overloaded_response(), self.client.clone(), (None, None));
+                return (overloaded_response(), self.client.clone(), (None, None));
             }
         }
         let permit = match self.permit(method) {
             Ok(permit) => Some(permit),
             Err(taken) => {
-                return response(rejection_response(taken), self.client.clone(), (None, None));
+                return (rejection_response(taken), self.client.clone(), (None, None));
             }
         };
         let mut used = self.client.as_ref().map(|client| client.slot.call());
-        if let Err(denied) = self.admit(&mut call, method, password) {
-            return response(rejection_response(denied), self.client.clone(), (permit, None));
+        let admitted = self.admit(&mut call, method, password);
+        let within_quota = count_request(&call, method, open);
+        if let Err(refusal) = admitted.map_err(Refusal::from).and(within_quota) {
+            return (rejection_response(refusal), self.client.clone(), (permit, None));
         }
         // A health check does not protect its connection from eviction at the connection limit.
         if method.access != RequiredAccess::Nothing {
@@ -323,10 +342,10 @@ impl GrpcDispatcher {
         {
             let reply = target
                 .map_or_else(rejection_response, |at| relay_call(Arc::clone(relay), at, call));
-            return response(reply, self.client.clone(), (permit, used));
+            return (reply, self.client.clone(), (permit, used));
         }
         let (reply, client) = self.call_service(name, call);
-        response(self.after_room_for_response(method, reply), client, (permit, used))
+        (self.after_room_for_response(method, reply), client, (permit, used))
     }
 
     /// Passes a call to its service. Generated servers are always ready, so none is polled first.
@@ -435,6 +454,12 @@ impl GrpcDispatcher {
         let admitted = auth
             .check_required_access(needed)
             .map_err(|denied| if is_log_v1 { denied.of_the_book() } else { denied });
+        let is_from_node = needed == RequiredAccess::Node
+            || auth.may_claim_to_be_node() && is_forwarded(call.headers());
+        // Strangers get no account, so that they cannot crowd out the clients.
+        if !is_from_node && (admitted.is_ok() || auth.caller().subject.is_some()) {
+            self.quotas.open_account(&mut auth, &client.slot, client_labels(call.headers()));
+        }
         if method.input == Input::Message && !matches!(needed, RequiredAccess::Topic(_)) {
             let again = auth.clone();
             call.body_mut().require(again, needed);
@@ -455,6 +480,22 @@ impl GrpcDispatcher {
         call.extensions_mut().insert(open.call());
         Some(open)
     }
+}
+
+/// Counts a call for its client, and charges it to the quota of requests. A produce stream, for which `open` is `None`,
+/// does that for each of its requests.
+fn count_request(
+    call: &GrpcHttpRequest,
+    method: &Method,
+    open: Option<&mut InFlightCallGuard>,
+) -> Result<(), Refusal> {
+    let account = call.extensions().get().and_then(CallerAuthorizer::account);
+    let Some((account, open)) = account.zip(open) else { return Ok(()) };
+    open.count_for(account);
+    if method.access.is_subject_to_quota() {
+        account.admit_request()?;
+    }
+    Ok(())
 }
 
 /// Returns whether a node may make this call under its own identity.

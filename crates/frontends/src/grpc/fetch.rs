@@ -181,7 +181,7 @@ impl GrpcFetchState {
                 tokio::task::yield_now().await;
                 continue;
             }
-            self.cursor.charge_quota(|| response.encoded_len());
+            self.cursor.charge_quota(response.encoded_len());
             let sent = in_batches + response.records.len() as u64;
             self.remaining_records =
                 self.remaining_records.map(|wanted| wanted.saturating_sub(sent));

@@ -118,7 +118,7 @@ impl pb::log_server::Log for LogV1Service {
         let Some((offset, record)) = read.map_err(status)?.into_iter().next() else {
             return Err(reply::log_v1_out_of_range(offset));
         };
-        self.route.quotas.count_read(Some(&auth), || record.len_bytes());
+        self.route.quotas.count_read(Some(&auth), FIRST_TOPIC, record.len_bytes());
         let response = response(offset, record);
         message.check(offset.0, &response)?;
         Ok(Response::new(response))
@@ -276,7 +276,7 @@ impl LogV1TailReader {
             cursor.next = page.next;
             let bytes: usize = self.read_ahead.iter().map(|(_, record)| record.len_bytes()).sum();
             self.read_ahead_charge = Some(cursor.responses.hold(bytes));
-            cursor.charge_quota(|| bytes);
+            cursor.charge_quota(bytes);
             if !self.read_ahead.is_empty() {
                 cursor.set_wait_reason(ReaderWait::Client);
             } else if page.next > next {

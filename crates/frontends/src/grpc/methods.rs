@@ -173,6 +173,7 @@ pub const METHODS: &[Method] = &[
     row("duramen.v1.Observe/ClearKafkaFaults", Cluster(Admin)),
     row("duramen.v1.Observe/Alerts", Cluster(Observe)).forwarded(OnRequest),
     row("duramen.v1.Observe/Usage", Cluster(Observe)).forwarded(OnRequest),
+    row("duramen.v1.Observe/ListClients", Cluster(Observe)).forwarded(OnRequest),
     row("duramen.v1.Observe/ListPlugins", Cluster(Observe)),
     row("duramen.v1.Observe/CallPlugin", Cluster(Admin)),
     row("duramen.v1.Observe/PluginDocs", Cluster(Observe)),

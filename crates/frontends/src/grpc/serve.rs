@@ -327,12 +327,19 @@ impl GrpcFrontend {
             links: backend.links.clone(),
         });
         let admin = self.admin.as_ref().map(|admin| admin.services(backend, limits, drain));
-        GrpcDispatcher::new(log_v1, duramen, calls, authenticator, limits.port_limits())
-            .with_relay(relay)
-            .with(Some(KeysServer::new(keys).max_decoding_message_size(limits.message_bytes_max)))
-            .with(groups.map(GroupsServer::new))
-            .with(queue)
-            .with_boxed(admin.unwrap_or_default())
+        GrpcDispatcher::new(
+            log_v1,
+            duramen,
+            calls,
+            authenticator,
+            backend.quotas.clone(),
+            limits.port_limits(),
+        )
+        .with_relay(relay)
+        .with(Some(KeysServer::new(keys).max_decoding_message_size(limits.message_bytes_max)))
+        .with(groups.map(GroupsServer::new))
+        .with(queue)
+        .with_boxed(admin.unwrap_or_default())
     }
 }
 

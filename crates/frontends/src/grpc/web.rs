@@ -58,6 +58,7 @@ const WEB_METHODS: &[&str] = &[
     "Observe/Explain",
     "Observe/Alerts",
     "Observe/Usage",
+    "Observe/ListClients",
     "Observe/Command",
     "Observe/GetLogLevels",
     "Observe/ListDnsFaults",
@@ -83,6 +84,7 @@ const REPORT_METHODS: &[&str] = &[
     "Observe/Explain",
     "Observe/Alerts",
     "Observe/Usage",
+    "Observe/ListClients",
 ];
 
 type BoxedLazyLock<S> = LazyLock<S, Box<dyn FnOnce() -> S + Send>>;

@@ -2,14 +2,15 @@
 
 use super::admin::AdminRoutes;
 use super::error::HttpError;
-use super::request_metrics::PROTOCOL;
-use crate::calls::{basic_auth_header, credentials};
+use super::request_metrics::{PROTOCOL, outcome_of_response};
+use crate::calls::{basic_auth_header, client_labels, credentials};
 use crate::grpc::ConnectedClient;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use duramen_metadata::access::Action;
 use duramen_net::authenticator::{Authenticator, Credentials, RequiredAccess};
+use duramen_net::quota::ClientQuotaEnforcer;
 use std::sync::Arc;
 
 const METRICS: &str = "/metrics";
@@ -18,6 +19,7 @@ const METRICS: &str = "/metrics";
 #[derive(Clone)]
 pub struct AuthMiddlewareState {
     pub authenticator: Arc<Authenticator>,
+    pub quotas: ClientQuotaEnforcer,
     pub admin: Arc<dyn AdminRoutes>,
 }
 
@@ -36,7 +38,7 @@ pub(super) fn required_access(path: &str) -> RequiredAccess {
 /// Passes an authorized request to the next handler with its `CallerAuthorizer`, and responds to an unauthorized request
 /// with the error.
 pub async fn admit(
-    State(AuthMiddlewareState { authenticator, admin }): State<AuthMiddlewareState>,
+    State(AuthMiddlewareState { authenticator, quotas, admin }): State<AuthMiddlewareState>,
     mut request: Request,
     next: Next,
 ) -> Response {
@@ -79,16 +81,34 @@ pub async fn admit(
             }
             auth.check_required_access(needed).map(|()| auth)
         });
-    match admitted {
-        Ok(auth) => {
-            request.extensions_mut().insert(auth);
-            request.extensions_mut().insert(responses);
-            let _open = slot.call().authorized();
-            next.run(request).await
+    let reject = |error: HttpError| {
+        if super::schemas::serves(path) {
+            super::schemas::rejection(&error)
+        } else {
+            error.into_response()
         }
-        Err(denied) if super::schemas::serves(path) => super::schemas::rejection(&denied.into()),
-        Err(denied) => HttpError::from(denied).into_response(),
+    };
+    let mut auth = match admitted {
+        Ok(auth) => auth,
+        Err(denied) => return reject(denied.into()),
+    };
+    quotas.open_account(&mut auth, &slot, client_labels(request.headers()));
+    let account = auth.account().cloned();
+    let within_quota = account.as_ref().map_or(Ok(()), |account| {
+        account.record_request();
+        if needed.is_subject_to_quota() { account.admit_request() } else { Ok(()) }
+    });
+    request.extensions_mut().insert(auth);
+    request.extensions_mut().insert(responses);
+    let _open = slot.call().authorized();
+    let response = match within_quota {
+        Ok(()) => next.run(request).await,
+        Err(violation) => reject(violation.into()),
+    };
+    if let Some(account) = account {
+        account.record_outcome(outcome_of_response(&response));
     }
+    response
 }
 
 #[cfg(test)]

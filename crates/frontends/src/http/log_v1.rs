@@ -155,7 +155,7 @@ async fn consume(
     let read = partition.read_records(Offset(offset), 1, READ_BYTES).await;
     let found = read.map_err(failed)?;
     let (offset, record) = found.into_iter().next().ok_or_else(not_found)?;
-    app.route.quotas.count_read(Some(auth), || record.len_bytes());
+    app.route.quotas.count_read(Some(auth), FIRST_TOPIC, record.len_bytes());
     let value = STANDARD.encode(&*record.value.unwrap_or_default());
     Ok(json(&LogV1ConsumeResponse { record: LogV1OutputRecord { value, offset: offset.0 } }))
 }

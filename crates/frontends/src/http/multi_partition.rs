@@ -80,7 +80,7 @@ pub async fn append(
     let route = &app.route;
     let partitions = partitions(&app.route.topics, topic)?;
     // Check the quota once for the whole request, so that it never rejects only some of the partitions.
-    route.quotas.admit_write(Some(auth), || records.iter().map(Record::len_bytes).sum())?;
+    route.quotas.admit_write(Some(auth), topic, records.iter().map(Record::len_bytes).sum())?;
     let in_turn = app.round_robin_counter.fetch_add(1, Ordering::Relaxed) % partitions;
     let mut split: BTreeMap<u32, (Vec<usize>, Vec<Record>)> = BTreeMap::new();
     for (place, record) in records.into_iter().enumerate() {

@@ -275,8 +275,8 @@ pub async fn read(
         from = page.next;
         tokio::task::yield_now().await;
     };
-    let read = || found.iter().map(|(_, record)| record.len_bytes()).sum();
-    app.route.quotas.count_read(Some(&auth), read);
+    let read = found.iter().map(|(_, record)| record.len_bytes()).sum();
+    app.route.quotas.count_read(Some(&auth), &topic, read);
     let records = found.into_iter().map(|(offset, record)| JsonOutputRecord::new(offset, record));
     let found = ReadResponseBody {
         records: records.collect(),

@@ -48,9 +48,12 @@ pub async fn instrument_request(
     request.extensions_mut().insert(open.call());
     let response = next.run(request).await;
     let status = response.status();
-    let known = response.extensions().get().copied();
-    open.finish(known.unwrap_or_else(|| outcome_of(status)), || status.to_string());
+    open.finish(outcome_of_response(&response), || status.to_string());
     response
+}
+
+pub(super) fn outcome_of_response(response: &Response) -> Outcome {
+    response.extensions().get().copied().unwrap_or_else(|| outcome_of(response.status()))
 }
 
 fn method_of(verb: &Method, path: &str) -> &'static str {

@@ -236,7 +236,8 @@ struct AcceptedHttpConnection {
 fn router(app: HttpAppState, admin: Arc<dyn AdminRoutes>) -> Router {
     let admin_routes = admin.router(&app.backend, &app.limits);
     let authenticator = Arc::clone(&app.backend.authenticator);
-    let admission = auth::AuthMiddlewareState { authenticator, admin };
+    let admission =
+        auth::AuthMiddlewareState { authenticator, quotas: app.backend.quotas.clone(), admin };
     let admit = axum::middleware::from_fn_with_state(admission, auth::admit);
     let note = axum::middleware::from_fn_with_state(
         Arc::clone(&app.calls),

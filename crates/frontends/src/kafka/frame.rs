@@ -348,6 +348,14 @@ impl KafkaRequest {
         Ok(name.map(|name| name.to_string()).unwrap_or_default())
     }
 
+    /// Returns the client id without copying or checking it. It is empty if the request has none.
+    pub fn raw_client_id(&self) -> &[u8] {
+        let id = self.rest.split_first_chunk().and_then(|(length, rest)| {
+            rest.get(..usize::try_from(i16::from_be_bytes(*length)).ok()?)
+        });
+        id.unwrap_or_default()
+    }
+
     /// Returns a reader for the message that follows the header.
     pub fn message(&self, is_flexible: bool) -> Result<KafkaFieldReader, FatalRequestError> {
         let mut id = KafkaFieldReader::new(self.rest.clone(), false);

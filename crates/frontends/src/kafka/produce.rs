@@ -124,9 +124,15 @@ async fn propose_all(
         Err(error) => return Box::pin(ready(Err(error))),
     };
     let until = Instant::now() + time;
-    let all = topic_batches.iter().flat_map(|(_, partitions)| partitions);
-    let bytes: usize = all.map(|(_, batches)| batches.len()).sum();
-    let mut throttle_ms = session.throttle(Flow::Write, || bytes);
+    let mut bytes = 0;
+    for (topic, partitions) in &topic_batches {
+        let written = partitions.iter().map(|(_, batches)| batches.len()).sum();
+        if let Some(account) = session.auth.account() {
+            account.record_written(topic.name().unwrap_or_default(), written);
+        }
+        bytes += written;
+    }
+    let mut throttle_ms = session.throttle(Flow::Write, bytes);
 
     let mut topics = Vec::with_capacity(topic_batches.len());
     for (topic, partitions) in topic_batches {

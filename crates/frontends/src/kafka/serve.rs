@@ -321,12 +321,16 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
         let request = KafkaRequest::of(bytes)?;
         let found = KafkaApiSpec::find(request.key);
         let method = found.map_or(KafkaApiSpec::ALL.len(), |(method, _)| method);
-        let call = self.session.app.calls.open(CallMethodAndTraceContext { method, trace: None });
+        let mut call =
+            self.session.app.calls.open(CallMethodAndTraceContext { method, trace: None });
         let (api, on_connection) = match self.admit(&request, found.map(|(_, api)| api)) {
             Ok(admitted) => admitted,
             Err(error) => return Ok(finish(call, Err(error)).map(drop)?),
         };
-        self.reset.is_past_handshake |= api.needed != RequiredAccess::Nothing;
+        if api.needed != RequiredAccess::Nothing {
+            self.reset.is_past_handshake = true;
+            self.session.count_request(request.raw_client_id(), &self.slot, &mut call);
+        }
         match &api.serve {
             KafkaApiHandler::Pipelined(begin) => {
                 let response = self.begin(*begin, request, api, &call).await?;

@@ -18,7 +18,7 @@ use super::topics::TopicIdCache;
 use super::transactions::{
     ApiVersionsResponseTimestamp, LastTransactionByProducer, StaleEndTxnDetector,
 };
-use crate::calls::RequestMetricsRecorder;
+use crate::calls::{InFlightCallGuard, RequestMetricsRecorder};
 use arc_swap::ArcSwapOption;
 use duramen_api::control::ControlApi;
 use duramen_api::end_offsets::EndOffsetsApi;
@@ -33,6 +33,8 @@ use duramen_metadata::cluster::Flow;
 use duramen_model::NodeId;
 use duramen_model::memory::MemoryBudget;
 use duramen_net::authenticator::{CachedPermissions, CallerAuthorizer};
+use duramen_net::clients::ClientLabels;
+use duramen_net::connections::ConnectionActivityTracker;
 use duramen_net::drain::GracefulShutdownSignal;
 use duramen_net::quota::ClientQuotaEnforcer;
 use duramen_net::request_body::BodyMemoryBudget;
@@ -160,6 +162,8 @@ pub struct KafkaSession {
     pub is_librdkafka: bool,
     /// Whether the client identified itself as Kafka's Java client in `ApiVersions`.
     pub is_java: bool,
+    /// The name and version of the client's software, from `ApiVersions`.
+    pub software: String,
     /// Whether the client has sent a `Produce` request.
     pub has_produced: bool,
     /// The terms in which records that librdkafka sent with `acks=0` reached their leaders.
@@ -202,6 +206,7 @@ impl KafkaSession {
             api_versions_time: ApiVersionsResponseTimestamp::default(),
             is_librdkafka: false,
             is_java: false,
+            software: String::new(),
             has_produced: false,
             delivery_terms: DeliveryTerms::default(),
             racks: SameRackReplicaCheckTimes::default(),
@@ -210,9 +215,25 @@ impl KafkaSession {
         }
     }
 
+    /// Counts an authorized request for its client. If that is over its quota of requests, the next one has to wait.
+    pub(super) fn count_request(
+        &mut self,
+        client_id: &[u8],
+        connection: &ConnectionActivityTracker,
+        call: &mut InFlightCallGuard,
+    ) {
+        let labels = ClientLabels { client_id, software: self.software.as_bytes() };
+        if !self.auth.account().is_some_and(|account| account.has_labels(labels)) {
+            self.app.quotas.open_account(&mut self.auth, connection, labels);
+        }
+        let Some(account) = self.auth.account() else { return };
+        call.count_for(account);
+        self.pause(account.throttle_request());
+    }
+
     /// Charges a request to the client's quota, and pauses the connection if the quota is exceeded. Returns the
     /// throttle time in milliseconds for the response, during which the client sends nothing.
-    pub fn throttle(&mut self, flow: Flow, bytes: impl FnOnce() -> usize) -> i32 {
+    pub fn throttle(&mut self, flow: Flow, bytes: usize) -> i32 {
         self.pause(self.app.quotas.throttle(Some(&self.auth), flow, 1, bytes))
     }
 

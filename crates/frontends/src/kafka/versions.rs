@@ -10,6 +10,7 @@ use bytes::BytesMut;
 use kafka_protocol::messages::ApiVersionsResponse;
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::protocol::Encodable;
+use kafka_protocol::protocol::StrBytes;
 
 /// The first version of `ApiVersions` whose response lists features.
 const FEATURES_SINCE: i16 = 3;
@@ -42,21 +43,26 @@ pub fn handle_api_versions(
     response
         .encode(&mut message, version)
         .map_err(|error| FatalRequestError::Invalid(error.to_string()))?;
-    let software = software_name(request).unwrap_or_default();
+    let [software, release] = software(request).unwrap_or_default();
     session.is_librdkafka = librdkafka::is_software_name(&software);
-    session.is_java = software == "apache-kafka-java";
+    session.is_java = &*software == "apache-kafka-java";
+    session.software =
+        format!("{software} {release}").trim().chars().take(SOFTWARE_CHARS_MAX).collect();
     session.api_versions_time.record_response(session.app.late_end_txn.clock.monotonic());
     // Every version uses the old header format, because the client does not know yet what the node supports.
     Ok(Some(ResponseFrame::new(request, false, vec![message.freeze()])))
 }
 
-/// Returns the name of the client's software, if its `ApiVersions` request has one.
-fn software_name(request: &KafkaRequest) -> Option<String> {
+/// The length at which a connection stops remembering the name of its client's software.
+const SOFTWARE_CHARS_MAX: usize = 128;
+
+/// Returns the name and the version of the client's software, if its `ApiVersions` request has them.
+fn software(request: &KafkaRequest) -> Option<[StrBytes; 2]> {
     /// The first version of `ApiVersions` in which a client names its software.
     const SOFTWARE_NAME_SINCE: i16 = 3;
     if request.version < SOFTWARE_NAME_SINCE {
         return None;
     }
-    let name = request.message(true).and_then(|mut message| message.text());
-    name.ok().flatten().map(|name| name.to_string())
+    let mut message = request.message(true).ok()?;
+    Some([message.text().ok()??, message.text().ok().flatten().unwrap_or_default()])
 }

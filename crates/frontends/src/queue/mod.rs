@@ -237,7 +237,7 @@ impl QueueRouter {
         let mut messages = request.messages;
         let bytes = validate_messages(&messages)?;
         let warnings = warnings(&messages);
-        self.quotas.admit_write(client.permissions.client(), || bytes)?;
+        self.quotas.admit_write(client.permissions.client(), &request.namespace, bytes)?;
         if let Some(trace) = client.trace.map(|trace| trace.to_string()) {
             let untraced = messages.iter_mut().filter(|message| message.traceparent.is_empty());
             untraced.for_each(|message| message.traceparent.clone_from(&trace));
@@ -274,7 +274,8 @@ impl QueueRouter {
                 messages = Box::pin(self.dequeue_merged(scope, &request, until)).await?;
             }
         }
-        self.quotas.count_read(client.permissions.client(), || messages.iter().map(size).sum());
+        let bytes = messages.iter().map(size).sum();
+        self.quotas.count_read(client.permissions.client(), &request.namespace, bytes);
         Ok(pb::DequeueResponse { messages })
     }
 

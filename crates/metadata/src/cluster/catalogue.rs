@@ -3,7 +3,7 @@
 use super::access::Access;
 use super::limits::LimitsByPrefix;
 use super::overrides::PlacementOverrides;
-use super::quotas::UserQuotas;
+use super::quotas::Quotas;
 use super::recovery::Recoveries;
 use super::revocations::Revocations;
 use super::shards::Shards;
@@ -41,7 +41,7 @@ pub struct Catalogue {
     pub access: Arc<Access>,
     /// The users who authenticate with a password.
     pub users: Arc<Users>,
-    pub quotas: Arc<UserQuotas>,
+    pub quotas: Arc<Quotas>,
     pub limits: Arc<LimitsByPrefix>,
     pub revocations: Arc<Revocations>,
     /// The rate at which each node may copy records for new and lagging replicas.

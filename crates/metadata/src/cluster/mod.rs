@@ -57,7 +57,8 @@ pub use internal_topics::{GROUPS_SERVICE, QUEUE_SERVICE, TRANSACTIONS_SERVICE};
 pub use limits::{LimitsByPrefix, PrefixUsage, TopicLimits};
 pub use placement::{CLUSTER_NODES_MAX, CONTROLLER_VOTERS_MAX, lost_without};
 pub use quotas::{
-    ANONYMOUS_USER, ByteRates, Flow, QUOTAS_MAX, QuotaChange, RateChange, UserQuotas,
+    ANONYMOUS_USER, CLIENT_ID_BYTES_MAX, Flow, QUOTAS_MAX, QuotaChange, QuotaName, QuotaOwner,
+    QuotaRates, Quotas, RateChange, RateChanges,
 };
 pub use record::{
     CatalogueRecord, CatalogueRecordDecodeError, ForwardedCommandResponse, PROTOCOL, PROTOCOL_MIN,

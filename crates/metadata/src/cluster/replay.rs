@@ -154,7 +154,10 @@ impl Catalogue {
         match record {
             CatalogueRecord::Command { command, .. } => self.check_protocol(command),
             CatalogueRecord::Users { .. } => self.check_stores("users", Feature::Users),
-            CatalogueRecord::Quota { .. } => self.check_stores("quotas", Feature::Quotas),
+            CatalogueRecord::Quota { change, .. } => {
+                let (what, feature) = change.needs();
+                self.check_stores(what, feature)
+            }
             CatalogueRecord::Options { change, .. } => change.check_protocol(self),
             CatalogueRecord::Snapshot { .. } => Ok(()),
         }

@@ -6,7 +6,7 @@ use super::catalogue::{Catalogue, GroupMembers, Node, Topic, TopicSettings};
 use super::command::Command;
 use super::limits::LimitsByPrefix;
 use super::overrides::PlacementOverrides;
-use super::quotas::UserQuotas;
+use super::quotas::Quotas;
 use super::recovery::Recoveries;
 use super::revocations::Revocations;
 use super::users::{User, Users};
@@ -44,7 +44,7 @@ pub(super) struct StoredUsers {
     seed: SecretBytes,
     by_name: BTreeMap<String, User>,
     #[serde(default, skip_serializing_if = "is_default")]
-    quotas: Arc<UserQuotas>,
+    quotas: Arc<Quotas>,
     #[serde(default, skip_serializing_if = "is_default")]
     options: StoredOptions,
 }

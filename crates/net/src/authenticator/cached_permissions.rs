@@ -1,6 +1,6 @@
 //! Caches permission checks, so that each of the many requests on a stream can be authorized cheaply.
 
-use super::{Authenticator, CallerAuthorizer, RequiredAccess};
+use super::{CallerAuthorizer, RequiredAccess};
 use duramen_metadata::access::{Action, AuthorizationCache, Denied, truncate_object};
 use duramen_model::{AUDIT_TOPIC, Caller};
 use std::sync::Arc;
@@ -59,14 +59,9 @@ impl CachedPermissions {
     }
 
     /// Returns the client whose quota to charge, or `None` if another node forwards the requests and has already
-    /// charged them. In an open cluster without TLS or a `gossip.key`, any caller can pose as a forwarding node.
+    /// charged them.
     pub fn client(&self) -> Option<&CallerAuthorizer> {
-        let needs_proof =
-            |known: &Arc<Authenticator>| known.proof.is_set() || known.requires_node_proof();
-        let is_client = !self.is_forwarded
-            || self.auth.has_certificate
-            || self.auth.has_tls()
-            || self.auth.authenticator.as_ref().is_some_and(needs_proof);
+        let is_client = !self.is_forwarded || !self.auth.may_claim_to_be_node();
         is_client.then_some(&self.auth)
     }
 

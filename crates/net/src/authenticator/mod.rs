@@ -23,7 +23,7 @@ pub use start::START_HOLD_MAX;
 pub use tokens::TrustedTokenKeys;
 
 use super::denials::AuthDenialCounters;
-use super::quota::ClientQuotaIdentity;
+use super::quota::{ClientAccount, ClientQuotaIdentity};
 use super::sources::AuthFailureLimiter;
 use arc_swap::ArcSwapOption;
 use decision::{AccessStanding, Occasion, decide};
@@ -70,6 +70,13 @@ pub enum RequiredAccess {
     Backup,
     /// The caller needs this permission on the topic that the request names. The method's handler checks it.
     Topic(Action),
+}
+
+impl RequiredAccess {
+    /// Returns whether a quota of requests applies. It must not keep operators from inspecting or changing the cluster.
+    pub fn is_subject_to_quota(self) -> bool {
+        !matches!(self, Self::Backup | Self::Cluster(Action::Admin | Action::Observe))
+    }
 }
 
 /// The credentials that a request carries, which do not include its connection's certificate. Each protocol transmits
@@ -232,6 +239,7 @@ impl Authenticator {
             is_client: connection.peer.is_none() || connection.subject.is_some(),
             is_relayed: false,
             signs_in_again: false,
+            account: None,
             origin: Arc::new((peer, protocol, call.into())),
         };
         let proved = match (credentials.password, credentials.authorization) {
@@ -331,6 +339,8 @@ pub struct CallerAuthorizer {
     is_relayed: bool,
     /// See [`CallerAuthorizer::signing_in_again`].
     signs_in_again: bool,
+    /// The account for the request's traffic, if the caller is a client that is connected to this node.
+    account: Option<ClientAccount>,
     /// The caller's address, the port's protocol, and the method.
     origin: Arc<(SocketAddr, &'static Protocol, Box<str>)>,
 }
@@ -349,6 +359,7 @@ impl CallerAuthorizer {
             is_client: true,
             is_relayed: false,
             signs_in_again: false,
+            account: None,
             origin: Arc::new((SocketAddr::from(([0, 0, 0, 0], 0)), &INTERNAL, "".into())),
         })
     }
@@ -414,8 +425,31 @@ impl CallerAuthorizer {
             return None;
         }
         let (peer, protocol, _) = &*self.origin;
-        let subject = self.caller.subject.clone().map(ClientQuotaIdentity::Subject);
-        Some((subject.unwrap_or_else(|| ClientQuotaIdentity::at(peer.ip())), protocol))
+        Some((ClientQuotaIdentity::of(self.caller.subject.as_ref(), peer.ip()), protocol))
+    }
+
+    /// Returns the caller's address and protocol, if it is a client that is connected to this node.
+    pub(super) fn direct_client(&self) -> Option<(IpAddr, &'static Protocol)> {
+        let (peer, protocol, _) = &*self.origin;
+        let is_direct = self.authenticator.is_some() && !self.is_node && !self.is_relayed;
+        is_direct.then_some((peer.ip(), protocol))
+    }
+
+    /// Returns whether callers are believed when they claim to be nodes. That is so in an open cluster without TLS or a
+    /// `gossip.key`.
+    pub fn may_claim_to_be_node(&self) -> bool {
+        let needs_proof = |known: &Arc<Authenticator>| {
+            known.has_tls || known.proof.is_set() || known.requires_node_proof()
+        };
+        !self.has_certificate && !self.authenticator.as_ref().is_some_and(needs_proof)
+    }
+
+    pub fn account(&self) -> Option<&ClientAccount> {
+        self.account.as_ref()
+    }
+
+    pub(super) fn set_account(&mut self, account: ClientAccount) {
+        self.account = Some(account);
     }
 
     /// Whether access control is on.

@@ -1,20 +1,22 @@
-//! Per-client quotas, which limit the requests and bytes per second with which a client appends or reads records. The
-//! limits come from the node's settings and from per-user quotas. A client is identified by its authenticated subject,
-//! or else by its IP address. Usage is counted across all ports of a node.
+//! Per-client quotas, which limit requests and bytes per second. The limits come from the node's settings and from the
+//! cluster's quotas. A client is identified by its authenticated subject, or else by its IP address, and by its client id
+//! if its quota names one. Usage is counted across all ports of a node.
 
+mod account;
+mod identity;
 mod throttled;
 mod usage;
 
+pub use account::ClientAccount;
+pub use identity::ClientQuotaIdentity;
 pub use throttled::ThrottledClient;
-pub use usage::{
-    ClientQuotaIdentity, QuotaKind, QuotaLimits, QuotaUsageByClient, QuotaViolation,
-    UserByteRateLimit,
-};
+pub use usage::{AppliedRate, QuotaKind, QuotaLimits, QuotaUsageByClient, QuotaViolation};
 
 use super::authenticator::CallerAuthorizer;
+use super::clients::ClientRegistry;
 use super::floods::HotPartitionThrottles;
 use arc_swap::ArcSwap;
-use duramen_metadata::cluster::{Flow, UserQuotas};
+use duramen_metadata::cluster::{Flow, Quotas};
 use duramen_model::{Clock, SystemClock};
 use duramen_observe::metrics::catalogue as metric;
 use duramen_observe::metrics::{LabeledCounters, Protocol, Snapshot};
@@ -25,8 +27,8 @@ use std::time::Duration;
 use throttled::ThrottledClients;
 use tokio::sync::watch;
 
-/// Enforces the client quotas of a node. Clones share their state. While no quota is configured, the overhead for a
-/// request is a single branch.
+/// Enforces the client quotas of a node. Clones share their state. It also meters each client's traffic,
+/// since the same calls report it.
 ///
 /// Other nodes and this process are exempt from quotas, as is a client passed as `None`.
 #[derive(Debug, Clone)]
@@ -39,7 +41,7 @@ struct ClientQuotaEnforcerState {
     has_settings: bool,
     /// The setting `quota.bytes_per_second`.
     bytes_per_second: Option<u32>,
-    users: ArcSwap<UserQuotas>,
+    users: ArcSwap<Quotas>,
     /// Notifies waiting readers when the users' quotas change.
     changes: watch::Sender<()>,
     usage: Mutex<QuotaUsageByClient>,
@@ -47,12 +49,14 @@ struct ClientQuotaEnforcerState {
     clock: Arc<dyn Clock>,
     rejected: LabeledCounters,
     floods: HotPartitionThrottles,
+    clients: ClientRegistry,
 }
 
 /// A client that is subject to a quota.
-struct QuotaLimitedClient {
+struct QuotaLimitedClient<'c> {
     client: ClientQuotaIdentity,
-    rate: Option<UserByteRateLimit>,
+    account: Option<&'c ClientAccount>,
+    rate: Option<AppliedRate>,
     protocol: &'static Protocol,
 }
 
@@ -75,6 +79,7 @@ impl ClientQuotaEnforcer {
             changes: watch::Sender::new(()),
             usage: Mutex::new(QuotaUsageByClient::new(limits)),
             throttled: Mutex::default(),
+            clients: ClientRegistry::new(Arc::clone(&clock)),
             clock,
             rejected: LabeledCounters::default(),
             floods: HotPartitionThrottles::default(),
@@ -82,7 +87,7 @@ impl ClientQuotaEnforcer {
     }
 
     /// Applies the users' quotas.
-    pub fn set_users(&self, quotas: &UserQuotas) {
+    pub fn set_users(&self, quotas: &Quotas) {
         let shared = &*self.0;
         if **shared.users.load() == *quotas {
             return;
@@ -99,16 +104,27 @@ impl ClientQuotaEnforcer {
         &self.0.floods
     }
 
-    /// Admits and counts a request that writes `bytes`, like [`QuotaUsageByClient::admit`].
+    /// Returns the node's clients and their traffic.
+    pub fn clients(&self) -> &ClientRegistry {
+        &self.0.clients
+    }
+
+    /// Admits and counts a request that writes `bytes` to `topic`, like [`QuotaUsageByClient::admit`].
     ///
     /// # Errors
     /// [`QuotaViolation`].
     pub fn admit_write(
         &self,
         client: Option<&CallerAuthorizer>,
-        bytes: impl FnOnce() -> usize,
+        topic: &str,
+        bytes: usize,
     ) -> Result<(), QuotaViolation> {
-        self.limits_for(client, Flow::Write).map_or(Ok(()), |limited| self.admit(limited, bytes()))
+        self.limits_for(client, Flow::Write)
+            .map_or(Ok(()), |limited| self.admit(&limited, bytes))?;
+        if let Some(account) = client.and_then(CallerAuthorizer::account) {
+            account.record_written(topic, bytes);
+        }
+        Ok(())
     }
 
     /// Checks a read request against the client's quota, and counts the request. After the read, the caller must report
@@ -117,15 +133,17 @@ impl ClientQuotaEnforcer {
     /// # Errors
     /// Returns [`QuotaViolation`] if the client has exceeded its quota.
     pub fn admit_read(&self, client: Option<&CallerAuthorizer>) -> Result<(), QuotaViolation> {
-        self.limits_for(client, Flow::Read).map_or(Ok(()), |limited| self.admit(limited, 0))
+        self.limits_for(client, Flow::Read).map_or(Ok(()), |limited| self.admit(&limited, 0))
     }
 
     /// Counts bytes that were read. If they exceed the quota, the client's next request has to wait.
-    pub fn count_read(&self, client: Option<&CallerAuthorizer>, bytes: impl FnOnce() -> usize) {
+    pub fn count_read(&self, client: Option<&CallerAuthorizer>, topic: &str, bytes: usize) {
+        if let Some(account) = client.and_then(CallerAuthorizer::account) {
+            account.record_read(topic, bytes);
+        }
         if let Some(QuotaLimitedClient { client, rate, .. }) = self.limits_for(client, Flow::Read) {
-            let bytes = bytes() as u64;
             let now = self.0.clock.monotonic();
-            self.0.usage.lock().throttle(client, rate, 0, bytes, now);
+            self.0.usage.lock().throttle(client, rate.as_ref(), 0, bytes as u64, now);
         }
     }
 
@@ -135,18 +153,13 @@ impl ClientQuotaEnforcer {
         client: Option<&CallerAuthorizer>,
         flow: Flow,
         requests: u32,
-        bytes: impl FnOnce() -> usize,
+        bytes: usize,
     ) -> Duration {
-        let Some(QuotaLimitedClient { client, rate, .. }) = self.limits_for(client, flow) else {
-            return Duration::ZERO;
-        };
-        let bytes = bytes() as u64;
+        let Some(limited) = self.limits_for(client, flow) else { return Duration::ZERO };
+        let (client, rate) = (limited.client.clone(), limited.rate.as_ref());
         let now = self.0.clock.monotonic();
-        let over = self.0.usage.lock().throttle(client.clone(), rate, requests, bytes, now);
-        over.map_or(Duration::ZERO, |over| {
-            self.0.throttled.lock().record(client, over, now);
-            over.retry_after
-        })
+        let over = self.0.usage.lock().throttle(client, rate, requests, bytes as u64, now);
+        self.record_delay(&limited, over, now)
     }
 
     /// Waits until the client may continue reading. A change of its quota can end the wait early.
@@ -155,7 +168,8 @@ impl ClientQuotaEnforcer {
         while let Some(QuotaLimitedClient { client, rate, .. }) =
             self.limits_for(client, Flow::Read)
         {
-            let over = self.0.usage.lock().throttle(client, rate, 0, 0, self.0.clock.monotonic());
+            let over =
+                self.0.usage.lock().throttle(client, rate.as_ref(), 0, 0, self.0.clock.monotonic());
             let Some(over) = over else { return };
             if tokio::time::timeout(over.retry_after, changes.changed()).await.is_err() {
                 return;
@@ -183,35 +197,58 @@ impl ClientQuotaEnforcer {
         let quotas = QuotaKind::ALL.map(QuotaKind::name);
         self.0.rejected.read(snapshot, &metric::QUOTA_REJECTED, protocols, &quotas);
         self.0.throttled.lock().collect_metrics(snapshot, self.0.clock.monotonic());
+        self.0.clients.collect_metrics(snapshot);
     }
 
     /// Returns the limits that apply to a client, if any. It takes no lock, so that clients without a quota never wait
     /// for those with one.
     #[inline]
-    fn limits_for(
+    fn limits_for<'c>(
         &self,
-        client: Option<&CallerAuthorizer>,
+        client: Option<&'c CallerAuthorizer>,
         flow: Flow,
-    ) -> Option<QuotaLimitedClient> {
+    ) -> Option<QuotaLimitedClient<'c>> {
         if !self.0.is_on.load(Ordering::Acquire) {
             return None;
         }
+        let account = client?.account();
         let (client, protocol) = client?.quota_client()?;
-        let rate = client.rate(&self.0.users.load(), flow);
-        (self.0.has_settings || rate.is_some()).then_some(QuotaLimitedClient {
-            client,
-            rate,
-            protocol,
-        })
+        let rate = client.rate(account.map(ClientAccount::client_id), &self.0.users.load(), flow);
+        let is_limited = self.0.has_settings || rate.is_some();
+        is_limited.then_some(QuotaLimitedClient { client, account, rate, protocol })
     }
 
-    fn admit(&self, limited: QuotaLimitedClient, bytes: usize) -> Result<(), QuotaViolation> {
-        let QuotaLimitedClient { client, rate, protocol } = limited;
+    fn admit(&self, limited: &QuotaLimitedClient<'_>, bytes: usize) -> Result<(), QuotaViolation> {
+        let (client, rate) = (limited.client.clone(), limited.rate.as_ref());
         let now = self.0.clock.monotonic();
-        let admitted = self.0.usage.lock().admit(client.clone(), rate, bytes as u64, now);
-        admitted.inspect_err(|over| {
-            self.0.rejected.increment(&metric::QUOTA_REJECTED, protocol, over.quota.name());
-            self.0.throttled.lock().record(client, *over, now);
-        })
+        let admitted = self.0.usage.lock().admit(client, rate, bytes as u64, now);
+        admitted.inspect_err(|over| self.record_rejection(limited, *over, now))
+    }
+
+    fn record_rejection(
+        &self,
+        limited: &QuotaLimitedClient<'_>,
+        over: QuotaViolation,
+        now: Duration,
+    ) {
+        self.0.rejected.increment(&metric::QUOTA_REJECTED, limited.protocol, over.quota.name());
+        self.record_delay(limited, Some(over), now);
+    }
+
+    /// Records that a client is over a quota, if it is, and returns how long it must pause.
+    fn record_delay(
+        &self,
+        limited: &QuotaLimitedClient<'_>,
+        over: Option<QuotaViolation>,
+        now: Duration,
+    ) -> Duration {
+        let Some(over) = over else { return Duration::ZERO };
+        let rate = limited.rate.as_ref().filter(|_| over.quota.flow().is_some());
+        let holder = rate.map_or(&limited.client, |rate| &rate.holder);
+        self.0.throttled.lock().record(holder.clone(), over, now);
+        if let Some(account) = limited.account {
+            account.record_throttled();
+        }
+        over.retry_after
     }
 }

@@ -1,8 +1,9 @@
 //! Tracks the clients that quotas have throttled recently, for metrics and `explain`. This module is pure: all times
 //! are passed in, and come from one clock.
 
-use super::usage::{ClientQuotaIdentity, QuotaKind, QuotaViolation};
-use duramen_metadata::cluster::UserQuotas;
+use super::identity::ClientQuotaIdentity;
+use super::usage::{QuotaKind, QuotaViolation};
+use duramen_metadata::cluster::Quotas;
 use duramen_observe::metrics::Snapshot;
 use duramen_observe::metrics::catalogue as metric;
 use std::collections::BTreeMap;
@@ -66,10 +67,10 @@ impl ThrottledClients {
     }
 
     /// Stops counting clients as throttled if the rate that throttled them has changed.
-    pub fn apply_quota_change(&mut self, quotas: &UserQuotas, now: Duration) {
+    pub fn apply_quota_change(&mut self, quotas: &Quotas, now: Duration) {
         for ((client, quota), slowed) in &mut self.by_client {
             let Some(flow) = quota.flow() else { continue };
-            if client.rate(quotas, flow).is_none_or(|rate| rate.per_second != slowed.per_second) {
+            if client.own_rate(quotas, flow) != Some(slowed.per_second) {
                 slowed.until = slowed.until.min(now);
             }
         }
@@ -111,6 +112,7 @@ impl ThrottledClients {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use duramen_metadata::cluster::{QuotaChange, QuotaOwner, RateChange, RateChanges};
 
     const SECOND: Duration = Duration::from_secs(1);
     const OVER: QuotaViolation =
@@ -133,11 +135,12 @@ mod tests {
         slowed.record(client("ada"), OVER, 3 * SECOND);
         assert_eq!(slowed.list(4 * SECOND)[0].throttled_for, 3 * SECOND);
         assert_eq!(slowed.list(4 * SECOND + RECENT), []);
-        let mut quotas = UserQuotas::default();
-        quotas.default.write = Some(5);
+        let mut quotas = Quotas::default();
+        let rates = Some(RateChanges { write: RateChange::Set(5), ..RateChanges::default() });
+        quotas.apply(&QuotaChange { owner: QuotaOwner::user(None), rates }).unwrap();
         slowed.apply_quota_change(&quotas, 4 * SECOND);
         assert_eq!(slowed.list(4 * SECOND).len(), 1);
-        slowed.apply_quota_change(&UserQuotas::default(), 4 * SECOND);
+        slowed.apply_quota_change(&Quotas::default(), 4 * SECOND);
         assert_eq!(slowed.list(4 * SECOND), []);
         let series = r#"duramen_quota_throttled_total{client="ada",quota="write_bytes"} 2"#;
         assert!(metrics(&mut slowed, 5 * SECOND).contains(series));

@@ -1,12 +1,9 @@
 //! Tracks each client's quota usage. This module is pure: all times are passed in, and come from one clock.
 
-use crate::sources::source;
+use super::identity::ClientQuotaIdentity;
 use duramen_guards::{SlidingWindow, TokenBucket, TokenBucketOptions};
-use duramen_metadata::cluster::{ANONYMOUS_USER, Flow, UserQuotas};
+use duramen_metadata::cluster::{Flow, Quotas};
 use std::collections::HashMap;
-use std::fmt;
-use std::net::IpAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The maximum number of tracked clients. Beyond it, those that have been idle longest are forgotten.
@@ -28,12 +25,14 @@ pub struct QuotaLimits {
     pub bytes: Option<u32>,
 }
 
-/// The bytes per second that a client may write, or read, under its user's quota.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct UserByteRateLimit {
+/// A rate from the cluster's quotas, as it applies to one client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AppliedRate {
     pub flow: Flow,
-    /// The rate in bytes per second, which is at least 1.
+    /// The bytes or requests per second, at least 1.
     pub per_second: u64,
+    /// The clients that share the rate.
+    pub holder: ClientQuotaIdentity,
 }
 
 /// A kind of quota.
@@ -47,10 +46,21 @@ pub enum QuotaKind {
     WriteBytes,
     /// A user's read rate, set with `duramen quota set --read-bytes`.
     ReadBytes,
+    /// A user's request rate, set with `duramen quota set --requests`.
+    UserRequests,
 }
 
 impl QuotaKind {
-    pub const ALL: [Self; 4] = [Self::Requests, Self::Bytes, Self::WriteBytes, Self::ReadBytes];
+    pub const ALL: [Self; 5] =
+        [Self::Requests, Self::Bytes, Self::WriteBytes, Self::ReadBytes, Self::UserRequests];
+
+    const fn of(flow: Flow) -> Self {
+        match flow {
+            Flow::Write => Self::WriteBytes,
+            Flow::Read => Self::ReadBytes,
+            Flow::Requests => Self::UserRequests,
+        }
+    }
 
     /// Returns the quota's metric label.
     pub const fn name(self) -> &'static str {
@@ -59,15 +69,17 @@ impl QuotaKind {
             Self::Bytes => "bytes",
             Self::WriteBytes => "write_bytes",
             Self::ReadBytes => "read_bytes",
+            Self::UserRequests => "user_requests",
         }
     }
 
-    /// Returns whether this per-user quota limits writes or reads, or `None` for a quota from the node's settings.
+    /// Returns what a quota of the cluster limits, or `None` for a quota from the node's settings.
     pub const fn flow(self) -> Option<Flow> {
         match self {
             Self::Requests | Self::Bytes => None,
             Self::WriteBytes => Some(Flow::Write),
             Self::ReadBytes => Some(Flow::Read),
+            Self::UserRequests => Some(Flow::Requests),
         }
     }
 
@@ -78,6 +90,7 @@ impl QuotaKind {
             Self::Bytes => "bytes per second (quota.bytes_per_second)",
             Self::WriteBytes => "bytes per second for writing (duramen quota list)",
             Self::ReadBytes => "bytes per second for reading (duramen quota list)",
+            Self::UserRequests => "requests per second (duramen quota list)",
         }
     }
 }
@@ -108,40 +121,6 @@ impl QuotaViolation {
     }
 }
 
-/// The identity under which a client's quota usage is counted.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum ClientQuotaIdentity {
-    /// An authenticated client, identified by its name.
-    Subject(Arc<str>),
-    /// An anonymous client, identified by its address. See [`ClientQuotaIdentity::at`].
-    Address(IpAddr),
-}
-
-impl ClientQuotaIdentity {
-    /// Identifies an anonymous client by its IPv4 address or its IPv6 network.
-    pub fn at(address: IpAddr) -> Self {
-        Self::Address(source(address))
-    }
-
-    /// Returns the user quota that applies to this client, if any.
-    pub fn rate(&self, quotas: &UserQuotas, flow: Flow) -> Option<UserByteRateLimit> {
-        let user = match self {
-            Self::Subject(name) => &**name,
-            Self::Address(_) => ANONYMOUS_USER,
-        };
-        quotas.rate(user, flow).map(|per_second| UserByteRateLimit { flow, per_second })
-    }
-}
-
-impl fmt::Display for ClientQuotaIdentity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Subject(name) => name.fmt(f),
-            Self::Address(address) => address.fmt(f),
-        }
-    }
-}
-
 /// The quota usage of all clients.
 #[derive(Debug)]
 pub struct QuotaUsageByClient {
@@ -154,16 +133,16 @@ pub struct QuotaUsageByClient {
 struct ClientQuotaUsage {
     /// The sliding window that counts the client's recent requests, and the limit in requests per second.
     requests: Option<(SlidingWindow, u64)>,
-    bytes: Option<ByteRateTokenBucket>,
-    written: Option<ByteRateTokenBucket>,
-    read: Option<ByteRateTokenBucket>,
+    bytes: Option<RateBucket>,
+    /// The buckets for the cluster's quotas, in the order of [`Flow::ALL`].
+    flows: [Option<RateBucket>; 3],
     /// The time at which the client's quota will be fully replenished. This entry can be removed after that.
     until: Duration,
 }
 
-/// A token bucket that enforces a byte rate. Its capacity is the number of bytes allowed in one second.
+/// A token bucket that enforces a rate of bytes, or of requests that count as one byte each. It holds one second's worth.
 #[derive(Debug)]
-struct ByteRateTokenBucket {
+struct RateBucket {
     quota: QuotaKind,
     per_second: u64,
     /// The number of bytes per token. It exceeds 1 only for rates that are too large for a token bucket.
@@ -176,7 +155,7 @@ struct ByteRateTokenBucket {
     quiet_bytes: u64,
 }
 
-impl ByteRateTokenBucket {
+impl RateBucket {
     fn new(quota: QuotaKind, per_second: u64, now: Duration) -> Self {
         let token_bytes = (per_second >> u32::BITS) + 1;
         let tokens = u32::try_from(per_second / token_bytes).unwrap_or(u32::MAX);
@@ -229,46 +208,44 @@ impl ClientQuotaUsage {
             requests: limits
                 .requests
                 .map(|max| (SlidingWindow::new(max as usize, SECOND), max.into())),
-            bytes: limits
-                .bytes
-                .map(|bytes| ByteRateTokenBucket::new(QuotaKind::Bytes, bytes.into(), now)),
-            written: None,
-            read: None,
+            bytes: limits.bytes.map(|bytes| RateBucket::new(QuotaKind::Bytes, bytes.into(), now)),
+            flows: Default::default(),
             until: now,
         }
     }
 
-    /// Adds requests and bytes to the client's usage, even if that exceeds a quota. If any quotas are exceeded, returns
-    /// the one for which the client must wait longest.
-    fn add(
-        &mut self,
-        rate: Option<UserByteRateLimit>,
-        requests: u32,
-        bytes: u64,
-        now: Duration,
-    ) -> Option<QuotaViolation> {
+    /// Counts requests and bytes against the node's settings. Returns the limit for which the client must wait longest.
+    fn add(&mut self, requests: u32, bytes: u64, now: Duration) -> Option<QuotaViolation> {
         let of_requests = self.requests.as_mut().and_then(|(window, max)| {
             let wait = (0..requests).map(|_| window.reserve(now)).max()?;
             QuotaViolation::of(QuotaKind::Requests, *max, wait)
         });
         let of_bytes = self.bytes.as_mut().and_then(|bucket| bucket.take(bytes, now));
-        let of_user = rate.and_then(|rate| self.bucket(rate, now).take(bytes, now));
-        let all = [of_requests, of_bytes, of_user].into_iter().flatten();
-        let over = all.max_by_key(|over| over.retry_after);
+        self.keep_during(longest([of_requests, of_bytes]), now)
+    }
+
+    /// Keeps this entry until the pause has ended, and the quota is whole again.
+    fn keep_during(
+        &mut self,
+        over: Option<QuotaViolation>,
+        now: Duration,
+    ) -> Option<QuotaViolation> {
         let pause = over.map_or(Duration::ZERO, |over| over.retry_after);
         self.until = self.until.max(now + pause + SECOND);
         over
     }
 
-    /// Returns the bucket for a user's rate. If the rate has changed, the client gets a new bucket.
-    fn bucket(&mut self, rate: UserByteRateLimit, now: Duration) -> &mut ByteRateTokenBucket {
-        let (bucket, quota) = match rate.flow {
-            Flow::Write => (&mut self.written, QuotaKind::WriteBytes),
-            Flow::Read => (&mut self.read, QuotaKind::ReadBytes),
-        };
+    /// Returns the bucket for a rate. If the rate has changed, the client gets a new bucket.
+    fn bucket(&mut self, rate: &AppliedRate, now: Duration) -> &mut RateBucket {
+        let bucket = &mut self.flows[rate.flow as usize];
         bucket.take_if(|old| old.per_second != rate.per_second);
-        bucket.get_or_insert_with(|| ByteRateTokenBucket::new(quota, rate.per_second, now))
+        let new = || RateBucket::new(QuotaKind::of(rate.flow), rate.per_second, now);
+        bucket.get_or_insert_with(new)
     }
+}
+
+fn longest(violations: [Option<QuotaViolation>; 2]) -> Option<QuotaViolation> {
+    violations.into_iter().flatten().max_by_key(|over| over.retry_after)
 }
 
 impl QuotaUsageByClient {
@@ -285,23 +262,45 @@ impl QuotaUsageByClient {
     pub fn admit(
         &mut self,
         client: ClientQuotaIdentity,
-        rate: Option<UserByteRateLimit>,
+        rate: Option<&AppliedRate>,
         bytes: u64,
         now: Duration,
     ) -> Result<(), QuotaViolation> {
-        let used = self.usage_of(client, now);
+        let used = self.usage_of(client.clone(), now);
         let requests = used.requests.as_mut();
         let over = requests
             .and_then(|(window, max)| {
                 QuotaViolation::of(QuotaKind::Requests, *max, window.wait(now))
             })
             .or_else(|| used.bytes.as_mut()?.check(bytes, now))
-            .or_else(|| used.bucket(rate?, now).check(bytes, now));
+            .or_else(|| self.check_rate(rate?, bytes, now));
         if let Some(over) = over {
             return Err(over);
         }
-        used.add(rate, 1, bytes, now);
+        self.throttle(client, rate, 1, bytes, now);
         Ok(())
+    }
+
+    /// Returns the violation if `amount` more would exceed a rate of the cluster's quotas.
+    pub fn check_rate(
+        &mut self,
+        rate: &AppliedRate,
+        amount: u64,
+        now: Duration,
+    ) -> Option<QuotaViolation> {
+        self.usage_of(rate.holder.clone(), now).bucket(rate, now).check(amount, now)
+    }
+
+    /// Counts `amount` against a rate of the cluster's quotas. Returns the violation if that exceeds the rate.
+    pub fn take_rate(
+        &mut self,
+        rate: &AppliedRate,
+        amount: u64,
+        now: Duration,
+    ) -> Option<QuotaViolation> {
+        let used = self.usage_of(rate.holder.clone(), now);
+        let over = used.bucket(rate, now).take(amount, now);
+        used.keep_during(over, now)
     }
 
     /// Counts requests and bytes, and never rejects them. If the client is now over a quota, returns that quota and how
@@ -309,19 +308,20 @@ impl QuotaUsageByClient {
     pub fn throttle(
         &mut self,
         client: ClientQuotaIdentity,
-        rate: Option<UserByteRateLimit>,
+        rate: Option<&AppliedRate>,
         requests: u32,
         bytes: u64,
         now: Duration,
     ) -> Option<QuotaViolation> {
-        self.usage_of(client, now).add(rate, requests, bytes, now)
+        let of_settings = self.usage_of(client, now).add(requests, bytes, now);
+        longest([of_settings, rate.and_then(|rate| self.take_rate(rate, bytes, now))])
     }
 
     /// Discards usage that was counted against rates that no longer apply.
-    pub fn apply_quota_change(&mut self, quotas: &UserQuotas) {
+    pub fn apply_quota_change(&mut self, quotas: &Quotas) {
         for (client, used) in &mut self.clients {
-            for (bucket, flow) in [(&mut used.written, Flow::Write), (&mut used.read, Flow::Read)] {
-                let rate = client.rate(quotas, flow).map(|rate| rate.per_second);
+            for (bucket, flow) in used.flows.iter_mut().zip(Flow::ALL) {
+                let rate = client.own_rate(quotas, flow);
                 bucket.take_if(|old| Some(old.per_second) != rate);
             }
         }
@@ -366,50 +366,57 @@ mod tests {
         over.map_or(Duration::ZERO, |over| over.retry_after)
     }
 
-    fn rate(flow: Flow, per_second: u64) -> Option<UserByteRateLimit> {
-        Some(UserByteRateLimit { flow, per_second })
+    fn rate(number: u32, flow: Flow, per_second: u64) -> AppliedRate {
+        AppliedRate { flow, per_second, holder: client(number) }
     }
 
     #[test]
     fn a_rate_for_writing_slows_neither_reading_nor_another_client() {
         let mut usage = usage(0, 0);
-        let write = rate(Flow::Write, 1000);
-        let read = rate(Flow::Read, 10);
-        assert_eq!(usage.admit(client(1), write, 3000, ms(0)), Ok(()));
-        let over = usage.admit(client(1), write, 100, ms(0)).unwrap_err();
+        let write = |number| rate(number, Flow::Write, 1000);
+        let read = |number| rate(number, Flow::Read, 10);
+        assert_eq!(usage.admit(client(1), Some(&write(1)), 3000, ms(0)), Ok(()));
+        let over = usage.admit(client(1), Some(&write(1)), 100, ms(0)).unwrap_err();
         let text = "this client is over its quota of 1000 bytes per second for writing \
             (duramen quota list); nothing was done: try again in 2.1s";
         assert_eq!(over.to_string(), text);
         assert_eq!(usage.admit(client(1), None, 0, ms(0)), Ok(()));
-        assert_eq!(usage.admit(client(1), read, 0, ms(0)), Ok(()));
-        assert_eq!(usage.admit(client(2), write, 1000, ms(0)), Ok(()));
-        let over = usage.throttle(client(1), read, 0, 100, ms(0)).unwrap();
+        assert_eq!(usage.admit(client(1), Some(&read(1)), 0, ms(0)), Ok(()));
+        assert_eq!(usage.admit(client(2), Some(&write(2)), 1000, ms(0)), Ok(()));
+        let over = usage.throttle(client(1), Some(&read(1)), 0, 100, ms(0)).unwrap();
         assert_eq!((over.quota, over.retry_after), (QuotaKind::ReadBytes, ms(9000)));
-        assert_eq!(usage.admit(client(1), write, 100, ms(2100)), Ok(()));
+        assert_eq!(usage.admit(client(1), Some(&write(1)), 100, ms(2100)), Ok(()));
     }
 
     #[test]
     fn both_the_setting_and_the_users_rate_hold_and_a_rejection_counts_for_neither() {
         let mut usage = usage(0, 1000);
-        let write = rate(Flow::Write, 100);
-        assert_eq!(usage.admit(client(1), write, 100, ms(0)), Ok(()));
-        let over = usage.admit(client(1), write, 900, ms(0)).unwrap_err();
+        let write = |number| rate(number, Flow::Write, 100);
+        assert_eq!(usage.admit(client(1), Some(&write(1)), 100, ms(0)), Ok(()));
+        let over = usage.admit(client(1), Some(&write(1)), 900, ms(0)).unwrap_err();
         assert_eq!(over.quota, QuotaKind::WriteBytes);
         assert_eq!(usage.throttle(client(1), None, 0, 900, ms(0)), None);
-        let over = usage.admit(client(1), rate(Flow::Write, 5000), 1, ms(0)).unwrap_err();
+        let over = usage.admit(client(1), Some(&rate(1, Flow::Write, 5000)), 1, ms(0)).unwrap_err();
         assert_eq!(over.quota, QuotaKind::Bytes);
     }
 
     #[test]
     fn a_changed_rate_holds_at_once_however_large_it_is() {
         let mut usage = usage(0, 0);
-        let slow = rate(Flow::Write, 1);
-        assert_eq!(pause(usage.throttle(client(1), slow, 1, 1001, ms(0))), ms(1_000_000));
-        usage.apply_quota_change(&UserQuotas::default());
-        assert_eq!(usage.admit(client(1), slow, 1001, ms(0)), Ok(()), "deleted and set again");
-        let fast = rate(Flow::Write, 6 << 30);
-        assert_eq!(pause(usage.throttle(client(1), fast, 1, 18 << 30, ms(0))), ms(2000));
-        assert_eq!(usage.throttle(client(1), rate(Flow::Write, u64::MAX), 1, 1 << 40, ms(0)), None);
+        let slow = |number| rate(number, Flow::Write, 1);
+        assert_eq!(pause(usage.throttle(client(1), Some(&slow(1)), 1, 1001, ms(0))), ms(1_000_000));
+        usage.apply_quota_change(&Quotas::default());
+        assert_eq!(
+            usage.admit(client(1), Some(&slow(1)), 1001, ms(0)),
+            Ok(()),
+            "deleted and set again"
+        );
+        let fast = |number| rate(number, Flow::Write, 6 << 30);
+        assert_eq!(pause(usage.throttle(client(1), Some(&fast(1)), 1, 18 << 30, ms(0))), ms(2000));
+        assert_eq!(
+            usage.throttle(client(1), Some(&rate(1, Flow::Write, u64::MAX)), 1, 1 << 40, ms(0)),
+            None
+        );
     }
 
     #[test]
@@ -456,22 +463,25 @@ mod tests {
     #[test]
     fn a_debt_is_forgotten_once_the_client_is_quiet_but_not_while_it_keeps_sending() {
         let mut usage = usage(0, 0);
-        let write = rate(Flow::Write, 1000);
+        let write = |number| rate(number, Flow::Write, 1000);
         for number in [1, 2, 3] {
             assert_eq!(
-                pause(usage.throttle(client(number), write, 1, 271_000, ms(0))),
+                pause(usage.throttle(client(number), Some(&write(number)), 1, 271_000, ms(0))),
                 ms(270_000)
             );
         }
         for second in 1..15 {
-            assert!(usage.throttle(client(1), write, 1, 10, ms(1000 * second)).is_some());
-            assert!(usage.admit(client(1), write, 10, ms(1000 * second)).is_err());
-            assert!(usage.admit(client(3), write, 5000, ms(1000 * second)).is_err());
-            usage.throttle(client(2), write, 1, 1000, ms(1000 * second));
+            assert!(usage.throttle(client(1), Some(&write(1)), 1, 10, ms(1000 * second)).is_some());
+            assert!(usage.admit(client(1), Some(&write(1)), 10, ms(1000 * second)).is_err());
+            assert!(usage.admit(client(3), Some(&write(3)), 5000, ms(1000 * second)).is_err());
+            usage.throttle(client(2), Some(&write(2)), 1, 1000, ms(1000 * second));
         }
-        assert_eq!(usage.admit(client(1), write, 1000, ms(15_000)), Ok(()));
-        assert!(usage.admit(client(3), write, 5000, ms(15_000)).is_err());
-        assert_eq!(pause(usage.throttle(client(2), write, 1, 1000, ms(15_000))), ms(270_000));
+        assert_eq!(usage.admit(client(1), Some(&write(1)), 1000, ms(15_000)), Ok(()));
+        assert!(usage.admit(client(3), Some(&write(3)), 5000, ms(15_000)).is_err());
+        assert_eq!(
+            pause(usage.throttle(client(2), Some(&write(2)), 1, 1000, ms(15_000))),
+            ms(270_000)
+        );
     }
 
     #[test]

@@ -128,6 +128,8 @@ kinds! {
     SLOW_REQUESTS = "slow_requests", Warning, "a-disk-is-slow", 300;
     /// Requests are rejected or delayed because of load.
     OVERLOADED = "overloaded", Warning, "a-client-is-noisy", 300;
+    /// Clients read far more from a node than usual, or send it far more requests.
+    HEAVY_CLIENT = "heavy_client", Warning, "a-client-is-noisy", 0;
     /// A client sends invalid requests or timestamps, or does not read its responses.
     BAD_CLIENT = "bad_client", Warning, "a-client-is-noisy", 300;
 }

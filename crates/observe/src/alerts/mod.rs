@@ -23,7 +23,7 @@ pub use lasting::LastingProblems;
 pub use partition::{ReplicaCounterSample, ReplicaMetricBaselines};
 pub use planned_stops::AnnouncedNodeShutdowns;
 pub use services::{ServiceAlert, ServiceAlerts};
-pub use signal::{Departure, Quantity};
+pub use signal::{Departure, Quantity, RollingBaseline};
 pub use space::FreeDiskSpaceHistory;
 
 use super::metrics::{Snapshot, catalogue};

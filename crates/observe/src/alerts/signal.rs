@@ -1,4 +1,4 @@
-//! Tracks the rolling median and deviation of one quantity of one partition, and detects sustained departures from that
+//! Tracks the rolling median and deviation of one quantity, and detects sustained departures from that
 //! baseline.
 
 use std::collections::VecDeque;
@@ -25,9 +25,9 @@ pub enum Quantity {
     FlushTime,
     /// The age of the oldest entry that a follower lacks, in seconds.
     Lag,
-    /// Records appended per second.
+    /// Records appended, or requests received, per second.
     Records,
-    /// Bytes appended per second.
+    /// Bytes appended or read per second.
     Bytes,
     /// Rejected or failed requests per second.
     Errors,
@@ -81,7 +81,7 @@ pub struct Departure {
 }
 
 #[derive(Debug)]
-pub(super) struct RollingBaseline {
+pub struct RollingBaseline {
     latest: Departure,
     history: VecDeque<f32>,
     learned: usize,

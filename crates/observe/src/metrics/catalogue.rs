@@ -277,9 +277,17 @@ catalogue! {
     QUOTA_REJECTED = "duramen_quota_rejected_total" Counter "{request}" ["protocol", "quota"]
         "Requests rejected because their client was over its quota of requests or bytes per second.";
     QUOTA_THROTTLED = "duramen_quota_throttled_total" Counter "{request}" ["client", "quota"]
-        "Requests that a quota rejected or delayed. The `client` label holds the client's user name or address. A \
+        "Requests that a quota rejected or delayed. The `client` label holds the client's user name or address, \
+         followed by `/` and its client id if the quota names one. A \
          series expires ten minutes after its last increase. Once there are 100 series, additional clients are summed \
          as `(other)`.";
+    USER_BYTES = "duramen_user_record_bytes_total" Counter "By" ["user", "direction"]
+        "Bytes of records that a user's clients wrote to this node, or read from it. A series expires ten minutes \
+         after its last increase. Once 100 users have series, further ones are summed as `(other)`.";
+    USER_REQUESTS = "duramen_user_requests_total" Counter "{request}" ["user"]
+        "Requests of a user's clients. The series are limited like those of `duramen_user_record_bytes_total`.";
+    USER_ERRORS = "duramen_user_errors_total" Counter "{request}" ["user"]
+        "Requests of a user's clients that were invalid, were refused, or failed.";
     RECEIVED = "duramen_network_received_bytes_total" Counter "By" ["protocol"]
         "Bytes received from clients.";
     SENT = "duramen_network_sent_bytes_total" Counter "By" ["protocol"]

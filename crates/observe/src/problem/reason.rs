@@ -158,6 +158,8 @@ reasons! {
     LongMaintenance = "long_maintenance" as Serving => LONG_MAINTENANCE;
     /// All nodes support a newer protocol than the cluster uses.
     UnfinishedUpgrade = "unfinished_upgrade" as Serving => UNFINISHED_UPGRADE;
+    /// Clients read far more than usual, or send far more requests.
+    HeavyClient = "heavy_client" as Serving => HEAVY_CLIENT;
 }
 
 impl Reason {

@@ -178,7 +178,7 @@ TRANSACTIONS = [
 
 OPERATORS = [
     *row("ACLs", ("CreateAcls: a host: *ErrorCode", 0, 42)),
-    *row("Quotas", ("AlterClientQuotas: (a client id|a share of time): *ErrorCode", 0, 44)),
+    *row("Quotas", ("AlterClientQuotas: a share of time: *ErrorCode", 0, 44)),
     *row(
         "SASL mechanisms",
         "SaslHandshake: *: Mechanisms",

@@ -34,6 +34,8 @@ const SHOWN_AS_JSON: &[&str] = &[
     "LogLevels",
     "AlertsResponse",
     "Alert",
+    "ClientTraffic",
+    "TopicTraffic",
     "ListPluginsResponse",
     "PluginStatus",
     "DnsFaults",

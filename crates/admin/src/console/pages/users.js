@@ -5,7 +5,7 @@
 
 import { CODE, call, hasCode } from "../api.js";
 import { h } from "../dom.js";
-import { bytes, perSecond } from "../format.js";
+import { bytes, count, perSecond } from "../format.js";
 import {
   ask,
   badge,
@@ -15,6 +15,7 @@ import {
   empty,
   field,
   filterBox,
+  footnote,
   heading,
   muted,
   PRIMARY,
@@ -44,8 +45,19 @@ function parseRate(text) {
   throw new Error(`"${text}" is not a rate: write a size such as 512KiB or 1MiB, or none`);
 }
 
+/** Parses a number of requests like {@link parseRate}. @param {string} text */
+function parseRequests(text) {
+  if (text === "" || text === "none") return 0;
+  if (/^[1-9]\d{0,14}$/.test(text)) return Number(text);
+  throw new Error(`"${text}" is not a number of requests: write a whole number above zero, or none`);
+}
+
 /** @param {Partial<UserQuota>} quota */
-const titleOf = ({ user, is_default }) => (is_default ? "the default quota" : `the quota of ${user}`);
+function titleOf({ user, is_default, client_id }) {
+  const whose = is_default ? "the default quota" : user ? `the quota of ${user}` : "the shared quota";
+  if (!client_id) return whose;
+  return client_id === "*" ? `${whose} for each client id` : `${whose} for the client id ${client_id}`;
+}
 
 /**
  * Opens the quota dialog, which sends only the changed rates. For a new quota it also prompts for the user.
@@ -53,37 +65,57 @@ const titleOf = ({ user, is_default }) => (is_default ? "the default quota" : `t
  * @param {boolean} isKnown Whether the user may see the current rates.
  */
 function setQuota(quota, isKnown = true) {
-  const before = { write: typed(quota?.write_bytes_per_second), read: typed(quota?.read_bytes_per_second) };
-  const placeholder = !isKnown ? "unchanged" : quota?.is_default ? "no limit" : "the default";
+  const before = {
+    write: typed(quota?.write_bytes_per_second),
+    read: typed(quota?.read_bytes_per_second),
+    requests: `${quota?.requests_per_second ?? ""}`,
+  };
+  const unset = quota?.client_id ? "none of its own" : quota?.is_default ? "no limit" : "the default";
+  const placeholder = isKnown ? unset : "unchanged";
   const fields = () => [
     h(
       "div.fields",
       {},
       !quota && field("User", "user", { required: true, placeholder: "of a password, token or certificate" }),
+      !quota && field("Client id", "client_id", { placeholder: "all clients of the user" }),
       field("Write per second", "write", { value: before.write, placeholder: quota && placeholder }),
       field("Read per second", "read", { value: before.read, placeholder: quota && placeholder }),
+      field("Requests per second", "requests", { value: before.requests, placeholder: quota && placeholder }),
     ),
-    muted("Record bytes per node, such as 1MiB, or none to remove a rate. The quota takes effect immediately."),
+    muted(
+      "Record bytes such as 1MiB, and a number of requests, per node; none removes a rate. The quota takes effect immediately.",
+    ),
   ];
   ask(quota ? `Set ${titleOf(quota)}` : "New quota", "Save", fields, async (given) => {
-    const whose = { user: quota?.user ?? given.user?.trim(), is_default: quota?.is_default };
+    const whose = {
+      user: quota?.user ?? given.user?.trim(),
+      is_default: quota?.is_default,
+      client_id: quota?.client_id ?? given.client_id?.trim(),
+    };
     if (!quota && whose.user === "default")
       throw new Error("to change the default quota, press Set quota in the first row of the list");
-    /** @param {"write" | "read"} flow */
-    const changed = (flow) => (given[flow].trim() === before[flow] ? undefined : parseRate(given[flow].trim()));
-    const [write, read] = [changed("write"), changed("read")];
-    if (write === undefined && read === undefined) throw new Error("nothing was changed: change at least one rate");
-    await call("Admin/SetQuota", { ...whose, write_bytes_per_second: write, read_bytes_per_second: read });
+    /** @param {keyof typeof before} flow */
+    const changed = (flow, parse = parseRate) =>
+      given[flow].trim() === before[flow] ? undefined : parse(given[flow].trim());
+    const rates = {
+      write_bytes_per_second: changed("write"),
+      read_bytes_per_second: changed("read"),
+      requests_per_second: changed("requests", parseRequests),
+    };
+    if (Object.values(rates).every((rate) => rate === undefined))
+      throw new Error("nothing was changed: change at least one rate");
+    await call("Admin/SetQuota", { ...whose, ...rates });
     return `Set ${titleOf(whose)}`;
   });
 }
 
 /** @param {Partial<UserQuota>} quota */
 function deleteQuota(quota) {
-  const { user, is_default } = quota;
-  const effect = is_default ? "Only users with rates of their own stay limited." : "The default applies from now on.";
+  const { user, is_default, client_id } = quota;
+  const ofUser = is_default ? "Only clients with another quota stay limited." : "The default applies from now on.";
+  const effect = client_id ? "Its clients get the next quota that applies, such as that of their user." : ofUser;
   const act = async () => {
-    await call("Admin/DeleteQuota", { user, is_default });
+    await call("Admin/DeleteQuota", { user, is_default, client_id });
     return `Deleted ${titleOf(quota)}`;
   };
   ask(`Delete ${titleOf(quota)}`, "Delete", () => effect, act, "danger");
@@ -95,7 +127,7 @@ const actions = (quota, isKnown) =>
     "div.row",
     {},
     button("Set quota", () => setQuota(quota, isKnown)),
-    !!(quota.write_bytes_per_second ?? quota.read_bytes_per_second) &&
+    !!(quota.write_bytes_per_second ?? quota.read_bytes_per_second ?? quota.requests_per_second) &&
       button("Delete quota", () => deleteQuota(quota), DANGER),
   );
 
@@ -114,42 +146,64 @@ export const users = () => async () => {
   if (!limited && !listed) throw denials[0];
   const quotas = limited?.quotas ?? [];
   const mechanisms = new Map(listed?.users.map(({ name, mechanisms }) => [name, mechanisms.join(", ")]));
-  const byName = new Map(quotas.map((quota) => [quota.user, quota]));
+  const byName = new Map(quotas.filter(({ client_id }) => !client_id).map((quota) => [quota.user, quota]));
   /** @type {Partial<UserQuota>[]} */
   const all = [...new Set(["", ...mechanisms.keys(), ...byName.keys()])]
     .sort()
     .map((user) => byName.get(user) ?? { user, is_default: !user });
-  /** @param {"write_bytes_per_second" | "read_bytes_per_second"} flow */
-  const rate = (flow) => (/** @type {Partial<UserQuota>} */ quota) => {
-    const [own, common] = [quota[flow], all[0][flow]];
-    return own ? perSecond(bytes)(own) : muted(common ? `${perSecond(bytes)(common)} by default` : "no limit");
-  };
+  all.push(...quotas.filter(({ client_id }) => client_id));
+  /** @param {"write_bytes_per_second" | "read_bytes_per_second" | "requests_per_second"} flow */
+  const rate =
+    (flow, show = perSecond(bytes)) =>
+    (/** @type {Partial<UserQuota>} */ quota) => {
+      const [own, common] = [quota[flow], all[0][flow]];
+      if (own) return show(own);
+      if (quota.client_id) return muted("none of its own");
+      return muted(common ? `${show(common)} by default` : "no limit");
+    };
+  const hasClientIds = quotas.some(({ client_id }) => client_id);
   return () => {
     const { rows, pager } = paged(
-      all.filter(({ user }) => passes(user || "default")),
+      all.filter(({ user, is_default, client_id }) => passes(`${is_default ? "default" : user} ${client_id ?? ""}`)),
       ROWS,
     );
     const list = table(
       "Users",
       rows,
       {
-        User: ({ user }) => (user ? prose(user) : badge("default for all users", "accent")),
+        User: ({ user, is_default }) =>
+          user ? prose(user) : badge(is_default ? "default for all users" : "shared by all users", "accent"),
+        ...(hasClientIds && {
+          "Client id": ({ client_id }) => prose(client_id === "*" ? muted("each") : client_id || "–"),
+        }),
         ...(listed && { Password: ({ user = "" }) => prose(muted(mechanisms.get(user) ?? "–")) }),
-        ...(limited && { "#Write": rate("write_bytes_per_second"), "#Read": rate("read_bytes_per_second") }),
+        ...(limited && {
+          "#Write": rate("write_bytes_per_second"),
+          "#Read": rate("read_bytes_per_second"),
+          "#Requests": rate("requests_per_second", perSecond(count)),
+        }),
         Actions: (quota) => actions(quota, !!limited),
       },
-      { key: ({ user }) => `user ${user}` },
+      { key: titleOf },
     );
     return [
       heading(
         "Users and quotas",
-        "A quota limits the bytes of records that a client writes and reads at each node",
+        "A quota limits the requests and the bytes of records of a client at each node",
         filterBox("Filter users"),
         button("New quota", () => setQuota(), PRIMARY),
       ),
       !listed && h("p.notice", {}, "Users without a quota are listed only with the admin permission."),
       !limited && h("p.notice", {}, "Quotas, and users without a password, are listed only with describe on *."),
-      card("", list, pager),
+      card(
+        "",
+        list,
+        pager,
+        hasClientIds &&
+          footnote(
+            "A quota with a user and a client id replaces that of the user. Among the others, a user's own comes first, then the default, then a shared one.",
+          ),
+      ),
       listed?.users.length === 0 && card("", empty("No user has a password yet.", "duramen user add NAME")),
     ];
   };

@@ -6,8 +6,11 @@ use crate::users;
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_cluster::refusal::Refusal;
 use duramen_frontends::grpc::{GrpcResult, deadline};
+use duramen_metadata::access::ANYONE;
 use duramen_metadata::cluster::options::OptionChange;
-use duramen_metadata::cluster::{ByteRates, QuotaChange, RateChange, UserQuotas};
+use duramen_metadata::cluster::{
+    QuotaChange, QuotaName, QuotaOwner, QuotaRates, Quotas, RateChange, RateChanges,
+};
 use std::num::NonZeroU64;
 use tonic::{Request, Response};
 
@@ -19,22 +22,32 @@ pub(super) async fn set(
     if args.copy_bytes_per_second.is_some() {
         return set_copy_rate(admin, &caller, args).await;
     }
-    let user = user_of(args.user, args.is_default)?;
-    let [write, read] =
-        [args.write_bytes_per_second, args.read_bytes_per_second].map(|rate| match rate {
-            None => RateChange::Keep,
-            Some(0) => RateChange::Remove,
-            Some(rate) => RateChange::Set(rate),
-        });
-    if [write, read] == [RateChange::Keep; 2] {
-        return Err(Refusal::invalid("give a rate for writing, for reading, or both").into());
+    let owner = owner_of(&args.user, args.is_default, &args.client_id)?;
+    let rates = rate_changes(&args);
+    if rates == RateChanges::default() {
+        return Err(
+            Refusal::invalid("give a rate for writing, for reading, or for requests").into()
+        );
     }
-    change(admin, &caller, QuotaChange::Alter { user: user.clone(), write, read }).await?;
+    change(admin, &caller, QuotaChange { owner: owner.clone(), rates: Some(rates) }).await?;
     if !admin.view.control.has_applied_own_changes() {
         return Err(admin.not_applied("the quota was set", "quota list").into());
     }
-    let rates = admin.view.control.catalogue().quotas.stored(user.as_deref());
-    Ok(Response::new(quota_to_pb(user, rates)))
+    let rates = admin.view.control.catalogue().quotas.stored(&owner);
+    Ok(Response::new(quota_to_pb(&owner, rates)))
+}
+
+pub(super) fn rate_changes(request: &pb::SetQuotaRequest) -> RateChanges {
+    let change = |rate| match rate {
+        None => RateChange::Keep,
+        Some(0) => RateChange::Remove,
+        Some(rate) => RateChange::Set(rate),
+    };
+    RateChanges {
+        write: change(request.write_bytes_per_second),
+        read: change(request.read_bytes_per_second),
+        requests: change(request.requests_per_second),
+    }
 }
 
 async fn set_copy_rate(
@@ -58,8 +71,8 @@ pub(super) async fn delete(
     request: Request<pb::DeleteQuotaRequest>,
 ) -> GrpcResult<pb::DeleteQuotaResponse> {
     let (caller, args) = admin.split_mutating_request(request)?;
-    let user = user_of(args.user, args.is_default)?;
-    change(admin, &caller, QuotaChange::Delete { user }).await?;
+    let owner = owner_of(&args.user, args.is_default, &args.client_id)?;
+    change(admin, &caller, QuotaChange { owner, rates: None }).await?;
     Ok(Response::new(pb::DeleteQuotaResponse {}))
 }
 
@@ -76,11 +89,8 @@ pub(super) async fn list(
     }))
 }
 
-/// Returns the default quota, if there is one, and then those of the users.
-pub(super) fn all(quotas: &UserQuotas) -> Vec<pb::UserQuota> {
-    let default = (!quotas.default.is_empty()).then(|| quota_to_pb(None, quotas.default));
-    let named = quotas.by_name.iter().map(|(user, rates)| quota_to_pb(Some(user.clone()), *rates));
-    default.into_iter().chain(named).collect()
+pub(super) fn all(quotas: &Quotas) -> Vec<pb::UserQuota> {
+    quotas.iter().map(|(owner, rates)| quota_to_pb(owner, rates)).collect()
 }
 
 async fn change(
@@ -92,21 +102,31 @@ async fn change(
     Ok(users::change_quota(&*admin.view.control, &caller.auth, change, time).await?)
 }
 
-/// Returns the user whose quota a request refers to, or `None` for the default quota. The default quota must be
-/// selected explicitly with `is_default`. If an empty user name selected it, a script with an unset variable could
-/// throttle all clients by accident.
-pub(super) fn user_of(user: String, is_default: bool) -> Result<Option<String>, Refusal> {
-    if user.is_empty() != is_default {
-        return Err(Refusal::invalid("name either a user or the default"));
-    }
-    Ok((!is_default).then_some(user))
+/// Returns whose quota a request refers to. The default quota must be selected explicitly with `is_default`. If an empty
+/// user name selected it, a script with an unset variable could throttle all clients by accident.
+pub(super) fn owner_of(
+    user: &str,
+    is_default: bool,
+    client_id: &str,
+) -> Result<QuotaOwner, Refusal> {
+    let user = match (user, is_default) {
+        ("", true) => Some(QuotaName::Default),
+        ("", false) if !client_id.is_empty() => None,
+        (name, false) if !name.is_empty() => Some(QuotaName::Named(name.into())),
+        _ => return Err(Refusal::invalid("name either a user or the default")),
+    };
+    let client_id =
+        (!client_id.is_empty()).then(|| QuotaName::of(Some(client_id).filter(|id| *id != ANYONE)));
+    Ok(QuotaOwner { user, client_id })
 }
 
-fn quota_to_pb(user: Option<String>, rates: ByteRates) -> pb::UserQuota {
+pub(super) fn quota_to_pb(owner: &QuotaOwner, rates: QuotaRates) -> pb::UserQuota {
     pb::UserQuota {
-        is_default: user.is_none(),
-        user: user.unwrap_or_default(),
+        user: owner.user_name().unwrap_or_default().into(),
+        is_default: owner.user == Some(QuotaName::Default),
+        client_id: owner.client_id.as_ref().map_or("", |id| id.name().unwrap_or(ANYONE)).into(),
         write_bytes_per_second: rates.write,
         read_bytes_per_second: rates.read,
+        requests_per_second: rates.requests,
     }
 }

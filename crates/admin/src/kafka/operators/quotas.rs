@@ -1,11 +1,13 @@
-//! `DescribeClientQuotas` and `AlterClientQuotas`: the byte rates of users and of the default user, which `duramen
+//! `DescribeClientQuotas` and `AlterClientQuotas`: the byte rates of users and client ids, which `duramen
 //! quota` also manages. If the default user has no rate, the setting `quota.bytes_per_second` is reported instead.
 
 use super::cluster_error_to_kafka;
 use crate::users;
 use duramen_api::control::ControlError;
 use duramen_frontends::kafka::admin::{Code, KafkaError, KafkaSession, code_and_text};
-use duramen_metadata::cluster::{ByteRates, QUOTAS_MAX, QuotaChange, RateChange, UserQuotas};
+use duramen_metadata::cluster::{
+    QUOTAS_MAX, QuotaChange, QuotaName, QuotaOwner, QuotaRates, Quotas, RateChange, RateChanges,
+};
 use kafka_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use kafka_protocol::messages::{
     AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
@@ -17,9 +19,10 @@ use std::collections::BTreeSet;
 use tokio::time::Instant;
 
 const USER: &str = "user";
+const CLIENT_ID: &str = "client-id";
 const IP: &str = "ip";
 /// Kafka's quota entity types.
-const KINDS: [&str; 3] = [USER, "client-id", IP];
+const KINDS: [&str; 3] = [USER, CLIENT_ID, IP];
 const WRITE_RATE: &str = "producer_byte_rate";
 const READ_RATE: &str = "consumer_byte_rate";
 /// Kafka's other user quotas, which are not supported.
@@ -78,35 +81,48 @@ fn check_filter(request: &DescribeClientQuotasRequest) -> Result<(), KafkaError>
 }
 
 fn entries(
-    quotas: &UserQuotas,
+    quotas: &Quotas,
     setting: Option<u64>,
     request: &DescribeClientQuotasRequest,
 ) -> Vec<EntryData> {
-    let is_requested = |user: Option<&str>| match &request.components[..] {
-        [] => !request.strict,
-        [part] if &*part.entity_type == USER => {
-            part.match_type == ANY || part._match.as_deref() == user
-        }
-        _ => false,
-    };
-    let ByteRates { write, read } = quotas.default;
-    let default = (None, ByteRates { write: write.or(setting), read: read.or(setting) });
-    let named = quotas.by_name.iter().map(|(user, rates)| (Some(user.as_str()), *rates));
-    let all = std::iter::once(default).chain(named);
-    let entries = all.filter(|(user, rates)| !rates.is_empty() && is_requested(*user));
-    let entries = entries.map(|(user, rates)| {
-        let name = user.map(|user| StrBytes::from_string(user.into()));
-        let entity = EntityData::default().with_entity_type(USER.into()).with_entity_name(name);
+    let default = QuotaOwner::user(None);
+    let QuotaRates { write, read, .. } = quotas.stored(&default);
+    let default_rates =
+        QuotaRates { write: write.or(setting), read: read.or(setting), requests: None };
+    let others = quotas.iter().filter(|(owner, _)| **owner != default);
+    let all = std::iter::once((&default, default_rates)).chain(others);
+    let entries = all.filter(|(owner, _)| is_requested(owner, request)).map(|(owner, rates)| {
+        let entity = parts(owner).map(|(kind, name)| {
+            let name = name.map(|name| StrBytes::from_string(name.into()));
+            EntityData::default().with_entity_type(kind.into()).with_entity_name(name)
+        });
         let values = [(WRITE_RATE, rates.write), (READ_RATE, rates.read)].map(|(key, rate)| {
             Some(ValueData::default().with_key(key.into()).with_value(rate? as f64))
         });
         let values = values.into_iter().flatten().collect();
-        EntryData::default().with_entity(vec![entity]).with_values(values)
+        EntryData::default().with_entity(entity.collect()).with_values(values)
     });
-    entries.collect()
+    entries.filter(|entry| !entry.values.is_empty()).collect()
 }
 
-/// Sets and removes users' byte rate quotas. The changes for each user are applied atomically.
+/// Iterates over an owner's entity types, each with its name, or `None` for the default.
+fn parts(owner: &QuotaOwner) -> impl Iterator<Item = (&'static str, Option<&str>)> {
+    let both = [(USER, &owner.user), (CLIENT_ID, &owner.client_id)];
+    both.into_iter().filter_map(|(kind, name)| Some((kind, name.as_ref()?.name())))
+}
+
+/// An owner matches if it has all of the filter's components. A strict filter allows no further ones.
+fn is_requested(owner: &QuotaOwner, filter: &DescribeClientQuotasRequest) -> bool {
+    let has_all = filter.components.iter().all(|wanted| {
+        parts(owner).any(|(kind, name)| {
+            *wanted.entity_type == *kind
+                && (wanted.match_type == ANY || wanted._match.as_deref() == name)
+        })
+    });
+    has_all && (!filter.strict || parts(owner).count() == filter.components.len())
+}
+
+/// Sets and removes byte rates. The changes for each entity are applied atomically.
 pub async fn alter_quotas(
     session: &mut KafkaSession,
     request: AlterClientQuotasRequest,
@@ -123,8 +139,8 @@ pub async fn alter_quotas(
     for entry in request.entries {
         let outcome = match (allowed.clone().and_then(|()| change(&entry)), &mut trial) {
             (Err(refusal), _) => Err(refusal),
-            (Ok(change), _) if !named.insert(change.user().map(str::to_owned)) => {
-                Err(invalid("the request names the user twice"))
+            (Ok(change), _) if !named.insert(change.owner.clone()) => {
+                Err(invalid("the request names the entity twice"))
             }
             (Ok(change), Some(trial)) => trial
                 .apply(&change)
@@ -147,23 +163,35 @@ pub async fn alter_quotas(
     AlterClientQuotasResponse::default().with_entries(results)
 }
 
-fn change(entry: &alter::EntryData) -> Result<QuotaChange, KafkaError> {
-    let is_known = |part: &alter::EntityData| KINDS.contains(&&*part.entity_type);
-    let user = match &entry.entity[..] {
-        [part] if &*part.entity_type == USER => part.entity_name.as_deref().map(str::to_owned),
-        parts if !parts.is_empty() && parts.iter().all(is_known) => {
-            let message = "only users and the default user have quotas, not client ids or \
-                addresses: use --entity-type users, or `duramen quota set USER`";
-            return Err((Code::PolicyViolation, message.into()));
+fn owner(entity: &[alter::EntityData]) -> Result<QuotaOwner, KafkaError> {
+    let wrong = || invalid("the entity must be a user, a client id, or one of each");
+    let mut owner = QuotaOwner { user: None, client_id: None };
+    for part in entity {
+        let name = match &*part.entity_type {
+            USER => &mut owner.user,
+            CLIENT_ID => &mut owner.client_id,
+            IP => {
+                let message = "only users and client ids have quotas, not addresses: use \
+                    --entity-type users or clients, or `duramen quota set`";
+                return Err((Code::PolicyViolation, message.into()));
+            }
+            _ => return Err(wrong()),
+        };
+        if name.replace(QuotaName::of(part.entity_name.as_deref())).is_some() {
+            return Err(wrong());
         }
-        _ => return Err(invalid("the entity must be a user, or the default user")),
-    };
+    }
+    if entity.is_empty() { Err(wrong()) } else { Ok(owner) }
+}
+
+fn change(entry: &alter::EntryData) -> Result<QuotaChange, KafkaError> {
+    let owner = owner(&entry.entity)?;
     let mut write = RateChange::Keep;
     let mut read = RateChange::Keep;
     let mut keys = BTreeSet::new();
     for op in &entry.ops {
         if !keys.insert(&*op.key) {
-            return Err(invalid("the request changes a quota of the user twice"));
+            return Err(invalid("the request changes a quota of the entity twice"));
         }
         match &*op.key {
             WRITE_RATE => write = rate(op)?,
@@ -173,14 +201,14 @@ fn change(entry: &alter::EntryData) -> Result<QuotaChange, KafkaError> {
             key if OTHER_KEYS.contains(&key) => {
                 let message = format!(
                     "{key} is not supported: a user's quotas are {WRITE_RATE} and {READ_RATE}; \
-                     the setting quota.requests_per_second limits the requests of all clients"
+                     `duramen quota set --requests` limits the number of requests"
                 );
                 return Err((Code::PolicyViolation, message));
             }
             _ => return Err(invalid(&format!("a user's quotas are {WRITE_RATE} and {READ_RATE}"))),
         }
     }
-    Ok(QuotaChange::Alter { user, write, read })
+    Ok(QuotaChange { owner, rates: Some(RateChanges { write, read, requests: RateChange::Keep }) })
 }
 
 fn rate(op: &alter::OpData) -> Result<RateChange, KafkaError> {

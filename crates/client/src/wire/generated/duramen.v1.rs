@@ -1603,6 +1603,59 @@ pub struct Alert {
     pub partition: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListClientsRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListClientsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub clients: ::prost::alloc::vec::Vec<ClientTraffic>,
+}
+/// The connections that agree in the first five fields. Rates are per second, over the last 4 to 8 s.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ClientTraffic {
+    /// Empty if the client has not authenticated.
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    /// Kafka's `client.id`, or the header `duramen-client-id`. `(other)` stands for the clients beyond the node's limit.
+    #[prost(string, tag = "2")]
+    pub client_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub address: ::prost::alloc::string::String,
+    /// kafka, grpc or http.
+    #[prost(string, tag = "4")]
+    pub protocol: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub software: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "6")]
+    pub connections: u32,
+    /// Bytes of records.
+    #[prost(double, tag = "7")]
+    pub write_bytes: f64,
+    #[prost(double, tag = "8")]
+    pub read_bytes: f64,
+    #[prost(double, tag = "9")]
+    pub requests: f64,
+    #[prost(double, tag = "10")]
+    pub errors: f64,
+    /// How often a quota rejected or delayed the client.
+    #[prost(double, tag = "11")]
+    pub throttled: f64,
+    /// Up to five topics or queue namespaces, the busiest first.
+    #[prost(message, repeated, tag = "12")]
+    pub topics: ::prost::alloc::vec::Vec<TopicTraffic>,
+}
+/// The bytes per second that a client writes to a topic, and reads from it.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TopicTraffic {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(double, tag = "2")]
+    pub write_bytes: f64,
+    #[prost(double, tag = "3")]
+    pub read_bytes: f64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UsageRequest {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UsageResponse {
@@ -1960,6 +2013,20 @@ pub mod observe_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
+        /// Lists the clients that are connected to this node, or were a few seconds ago, with their traffic.
+        pub async fn list_clients(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListClientsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListClientsResponse>,
+            tonic::Status,
+        > {
+            let request = crate::wire::unary::erase(request.into_request());
+            let path = "/duramen.v1.Observe/ListClients";
+            let method = GrpcMethod::new("duramen.v1.Observe", "ListClients");
+            let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
+            crate::wire::unary::decode_response(response)
+        }
         /// Lists this node's plugins.
         pub async fn list_plugins(
             &mut self,
@@ -2090,6 +2157,14 @@ pub mod observe_server {
             &self,
             request: tonic::Request<super::UsageRequest>,
         ) -> std::result::Result<tonic::Response<super::UsageResponse>, tonic::Status>;
+        /// Lists the clients that are connected to this node, or were a few seconds ago, with their traffic.
+        async fn list_clients(
+            &self,
+            request: tonic::Request<super::ListClientsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListClientsResponse>,
+            tonic::Status,
+        >;
         /// Lists this node's plugins.
         async fn list_plugins(
             &self,
@@ -2392,6 +2467,19 @@ pub mod observe_server {
                     let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Observe>::usage(service, request),
+                    );
+                    let options = crate::wire::unary::ServerOptions {
+                        accept_compression: self.accept_compression_encodings,
+                        send_compression: self.send_compression_encodings,
+                        request_bytes_max: self.max_decoding_message_size,
+                        response_bytes_max: self.max_encoding_message_size,
+                    };
+                    crate::wire::unary::serve(handler, options, req)
+                }
+                "/duramen.v1.Observe/ListClients" => {
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                        self.inner.clone(),
+                        |service, request| <T as Observe>::list_clients(service, request),
                     );
                     let options = crate::wire::unary::ServerOptions {
                         accept_compression: self.accept_compression_encodings,
@@ -3213,12 +3301,12 @@ pub struct UserDescription {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetQuotaRequest {
-    /// Exactly one of `user` and `is_default` must be set.
+    /// At most one of `user` and `is_default` may be set, and one must be unless `client_id` is.
     #[prost(string, tag = "1")]
     pub user: ::prost::alloc::string::String,
     #[prost(bool, tag = "2")]
     pub is_default: bool,
-    /// An unset rate is left unchanged, and 0 removes the rate. At least one of the two rates must be set.
+    /// An unset rate is left unchanged, and 0 removes the rate. At least one rate must be set.
     #[prost(uint64, optional, tag = "3")]
     pub write_bytes_per_second: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "4")]
@@ -3227,14 +3315,21 @@ pub struct SetQuotaRequest {
     /// removes it. All other fields must then be unset, and the response is empty.
     #[prost(uint64, optional, tag = "5")]
     pub copy_bytes_per_second: ::core::option::Option<u64>,
+    /// See `UserQuota`.
+    #[prost(string, tag = "6")]
+    pub client_id: ::prost::alloc::string::String,
+    #[prost(uint64, optional, tag = "7")]
+    pub requests_per_second: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteQuotaRequest {
-    /// Exactly one of `user` and `is_default` must be set.
+    /// At most one of `user` and `is_default` may be set, and one must be unless `client_id` is.
     #[prost(string, tag = "1")]
     pub user: ::prost::alloc::string::String,
     #[prost(bool, tag = "2")]
     pub is_default: bool,
+    #[prost(string, tag = "3")]
+    pub client_id: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteQuotaResponse {}
@@ -3243,18 +3338,19 @@ pub struct ListQuotasRequest {}
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListQuotasResponse {
-    /// The default quota comes first. The others are sorted by user.
+    /// The default quota comes first. Those of users follow, and then those with a client id.
     #[prost(message, repeated, tag = "1")]
     pub quotas: ::prost::alloc::vec::Vec<UserQuota>,
     /// The rate at which each node may copy records for new and lagging replicas. Unset if there is no limit.
     #[prost(uint64, optional, tag = "2")]
     pub copy_bytes_per_second: ::core::option::Option<u64>,
 }
-/// The rates, in record bytes per second, at which a user may write and read on each node.
+/// The rates at which clients may write and read records, and send requests, on each node.
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UserQuota {
-    /// The name that a client authenticates as, by password, token or certificate. Empty for the default quota.
+    /// The name that a client authenticates as, by password, token or certificate. Empty for the default quota,
+    /// and for a client id whose rates all users share.
     #[prost(string, tag = "1")]
     pub user: ::prost::alloc::string::String,
     /// The default applies to each client that has no rate of its own.
@@ -3264,6 +3360,11 @@ pub struct UserQuota {
     pub write_bytes_per_second: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "4")]
     pub read_bytes_per_second: ::core::option::Option<u64>,
+    /// If set, the quota applies only to the clients with this id. `*` stands for each id, separately.
+    #[prost(string, tag = "5")]
+    pub client_id: ::prost::alloc::string::String,
+    #[prost(uint64, optional, tag = "6")]
+    pub requests_per_second: ::core::option::Option<u64>,
 }
 /// The limits on the topics and queue namespaces whose names have a prefix. An unset field means no limit.
 #[derive(serde::Serialize)]

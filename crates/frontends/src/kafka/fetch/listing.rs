@@ -343,6 +343,14 @@ impl FetchPartitionList {
         parts.filter(|part| is_full || has_news(part)).collect()
     }
 
+    /// Iterates over the partitions that have records in the current response, as their topic's name and their bytes.
+    pub fn bytes_read(&self) -> impl Iterator<Item = (&str, usize)> {
+        let parts =
+            self.response_slots.iter().filter_map(|slot| self.partitions[*slot as usize].as_ref());
+        let parts = parts.filter(|part| part.read_result.bytes > 0);
+        parts.filter_map(|part| Some((&*part.attached.as_ref()?.0, part.read_result.bytes)))
+    }
+
     /// Finishes a request after its response has been written. Partitions that had their full turn move to the end of
     /// the order, so that none is starved when responses are full.
     pub fn end(&mut self) {

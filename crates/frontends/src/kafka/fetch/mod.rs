@@ -64,7 +64,7 @@ pub async fn handle_fetch(
     let mut fetch = match session.fetch.begin(&session.app.fetches, &args, principal, now) {
         Ok(fetch) => fetch,
         Err(code) => {
-            let throttle_ms = session.throttle(Flow::Read, || 0);
+            let throttle_ms = session.throttle(Flow::Read, 0);
             return Ok(Some(response::write_error(&request, is_flexible, code, throttle_ms)));
         }
     };
@@ -104,7 +104,12 @@ pub async fn handle_fetch(
         fetch.partition_list.fail(|topic| code_of(topic).map(|code| code.code()));
     }
     session.app.fetches.metrics().reads.add(progress.reads);
-    let throttle_ms = session.throttle(Flow::Read, || progress.bytes);
+    let throttle_ms = session.throttle(Flow::Read, progress.bytes);
+    if let Some(account) = session.auth.account() {
+        for (topic, bytes) in fetch.partition_list.bytes_read() {
+            account.record_read(topic, bytes);
+        }
+    }
     let reply = response::write(&request, is_flexible, &fetch, &progress.redirects, throttle_ms);
     session.fetch.end(&session.app.fetches, fetch);
     injected.deliver(Some(reply))

@@ -225,7 +225,15 @@ impl KafkaSession {
             .filter_map(|part| Some((part.topic_partition, part.next_delivery?)));
         fetch.session_request.cursor.next_deliveries = offsets.collect();
         self.shares.save_cursor(&fetch.session_request);
-        let bytes = || fetch.partitions.iter().flat_map(|part| &part.batches).map(Bytes::len).sum();
+        let mut bytes = 0;
+        for part in fetch.partitions.iter().filter(|part| !part.batches.is_empty()) {
+            let read = part.batches.iter().map(Bytes::len).sum();
+            if let Some(account) = self.auth.account() {
+                account
+                    .record_read(&self.app.name(part.topic_partition.0).unwrap_or_default(), read);
+            }
+            bytes += read;
+        }
         let pause = self.app.quotas.throttle(Some(&self.auth), Flow::Read, 1, bytes);
         self.shares.pause_for_quota(pause.min(self.app.limits.request_deadline));
     }

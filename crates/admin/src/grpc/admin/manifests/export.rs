@@ -69,7 +69,7 @@ fn add_users_and_limits(
         manifest.users.push(pb::DeclaredUser { name: name.clone(), ..Default::default() });
     }
     for quota in quotas::all(&catalogue.quotas) {
-        if is_wanted(if quota.is_default { ANYONE } else { &quota.user }) {
+        if is_wanted(super::quotas::covered_name(&quota)) {
             manifest.quotas.push(pb::DeclaredQuota { quota: Some(quota), ..Default::default() });
         }
     }

@@ -1,13 +1,12 @@
-//! Plans the limits of prefixes, and the quotas of users.
+//! Plans the limits of prefixes.
 
 use super::super::limits::{from_pb, to_pb};
-use super::super::quotas::user_of;
-use super::planner::{Change, Obstacle, Planned, Planner, Stage, detail};
+use super::planner::{Change, Planned, Planner, Stage, detail};
 use crate::kafka::{show_age, show_size};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::ANYONE;
 use duramen_metadata::cluster::options::OptionChange;
-use duramen_metadata::cluster::{CatalogueRecord, QuotaChange, RateChange, TopicLimits};
+use duramen_metadata::cluster::{CatalogueRecord, TopicLimits};
 use pb::ManifestSection;
 use pb::plan_step::Request;
 
@@ -48,58 +47,6 @@ impl Planner<'_> {
     fn try_limits(&mut self, prefix: &str, limits: Option<TopicLimits>) -> Planned {
         let change = OptionChange::Limits { prefix: prefix.into(), limits };
         self.try_record(&CatalogueRecord::Options { change, by: self.auth.on_behalf() })
-    }
-
-    pub(super) fn set_quota(&mut self, declared: &pb::DeclaredQuota) -> Planned {
-        let quota = declared.quota.clone().unwrap_or_default();
-        let user = user_of(quota.user.clone(), quota.is_default)?;
-        let name = user.as_deref().unwrap_or(ANYONE);
-        self.declare("quota", name)?;
-        let rates = [quota.write_bytes_per_second, quota.read_bytes_per_second];
-        if rates == [None; 2] {
-            return Err(Obstacle::Invalid("a quota needs write_bytes, read_bytes, or both".into()));
-        }
-        let before = self.current.quotas.stored(user.as_deref());
-        if rates == [before.write, before.read] {
-            return Ok(());
-        }
-        let [write, read] = rates.map(|rate| rate.map_or(RateChange::Remove, RateChange::Set));
-        let change = QuotaChange::Alter { user: user.clone(), write, read };
-        change.check_new_user()?;
-        self.try_record(&CatalogueRecord::Quota { change, by: self.auth.on_behalf() })?;
-        let [write, read] = rates;
-        let step = Request::SetQuota(pb::SetQuotaRequest {
-            user: quota.user,
-            is_default: quota.is_default,
-            write_bytes_per_second: write.or(Some(0)),
-            read_bytes_per_second: read.or(Some(0)),
-            copy_bytes_per_second: None,
-        });
-        let details = [
-            detail("write_bytes", before.write.map(show_size), write.map(show_size)),
-            detail("read_bytes", before.read.map(show_size), read.map(show_size)),
-        ];
-        let change = Change::create_unless(!before.is_empty());
-        self.step(Stage::SetQuotas, change, "quota", name, step).details =
-            details.into_iter().flatten().collect();
-        Ok(())
-    }
-
-    pub(super) fn prune_quotas(&mut self) {
-        let quotas = &self.current.quotas;
-        let default = (!quotas.default.is_empty()).then_some(None);
-        for user in default.into_iter().chain(quotas.by_name.keys().map(Some)) {
-            let name = user.map_or(ANYONE, String::as_str);
-            if self.is_managed(ManifestSection::Quotas, name) && !self.is_declared("quota", name) {
-                self.prune("quota", name, |planner| {
-                    let is_default = user.is_none();
-                    let user = user.cloned().unwrap_or_default();
-                    let step = Request::DeleteQuota(pb::DeleteQuotaRequest { user, is_default });
-                    planner.step(Stage::DeleteUsers, Change::Delete, "quota", name, step);
-                    Ok(())
-                });
-            }
-        }
     }
 }
 

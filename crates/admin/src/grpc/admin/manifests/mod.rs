@@ -5,6 +5,7 @@ mod access;
 mod export;
 mod limits;
 mod planner;
+mod quotas;
 mod settings;
 mod topics;
 

@@ -5,7 +5,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_metadata::access::{
     ANYONE, Effect, Evaluator, PROVIDER_PREFIX, PermissionUse, Policy, Rule, USES_MAX, read_subject,
 };
-use duramen_metadata::cluster::UserQuotas;
+use duramen_metadata::cluster::{QuotaOwner, Quotas};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The subject of a use whose client is not known. No client can have this name.
@@ -15,7 +15,7 @@ pub(super) const UNKNOWN_CLIENT: &str = ANYONE;
 /// identity provider are about to be renamed.
 pub(super) fn find(
     policy: &Policy,
-    quotas: &UserQuotas,
+    quotas: &Quotas,
     reports: &[pb::AccessUses],
     has_provider: bool,
 ) -> Vec<pb::UpgradeObstacle> {
@@ -156,7 +156,7 @@ fn unclaimed_name(PermissionUse { object, operation, .. }: &PermissionUse) -> pb
 /// Returns the commands that give an account's new name what its old one has, or is about to get through `lacking`.
 fn renamed_account(
     policy: &Policy,
-    quotas: &UserQuotas,
+    quotas: &Quotas,
     name: &str,
     lacking: &[&PermissionUse],
 ) -> Option<pb::UpgradeObstacle> {
@@ -172,9 +172,9 @@ fn renamed_account(
     });
     let roles = members.iter().map(|it| command(&["acl", "add"], &[], &[&new_name, &it.role]));
     let mut commands: Vec<_> = rules.chain(roles).chain(grants(&new_name, lacking)).collect();
-    if let Some(rates) =
-        quotas.by_name.get(name).filter(|_| !quotas.by_name.contains_key(&new_name))
-    {
+    let [rates, new_rates] =
+        [name, &new_name].map(|user| quotas.stored(&QuotaOwner::user(Some(user))));
+    if !rates.is_empty() && new_rates.is_empty() {
         let write = rates.write.map(|rate| format!("--write-bytes={rate}B"));
         let read = rates.read.map(|rate| format!("--read-bytes={rate}B"));
         let options: Vec<_> = write.iter().chain(&read).map(String::as_str).collect();
@@ -214,7 +214,7 @@ mod tests {
     }
 
     fn obstacles(policy: &str, reports: &[pb::AccessUses]) -> Vec<pb::UpgradeObstacle> {
-        find(&policy.parse().unwrap(), &UserQuotas::default(), reports, false)
+        find(&policy.parse().unwrap(), &Quotas::default(), reports, false)
     }
 
     fn commands(policy: &str, reports: &[pb::AccessUses]) -> Vec<String> {
@@ -286,8 +286,7 @@ mod tests {
     fn an_account_that_has_not_signed_in_keeps_its_denies_and_gains_nothing() {
         let policy = "p, root, *, *\np, fired, *, *, deny\np, role:temp, pay, consume, deny\n\
             p, role:temp, news, consume\ng, tom, role:temp\n";
-        let found =
-            |policy: &str| find(&policy.parse().unwrap(), &UserQuotas::default(), &[], true);
+        let found = |policy: &str| find(&policy.parse().unwrap(), &Quotas::default(), &[], true);
         assert_eq!(
             found(policy).into_iter().flat_map(|it| it.commands).collect::<Vec<_>>(),
             [
