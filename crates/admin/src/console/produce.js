@@ -113,7 +113,7 @@ export function produce(topic, stored) {
       unconfirmed.set(typed, request);
       const advice = "Press Append again without changing anything: that cannot store it twice.";
       throw new Error(
-        `The record may be stored, by this attempt or an earlier one. The node says: ${error.message}. ${advice}`,
+        `The record may be stored, by this attempt or an earlier one. This attempt ended with: ${error.message}. ${advice}`,
       );
     });
     stored?.();

@@ -29,7 +29,8 @@ function positions(group) {
     "#Oldest unread": ({ oldest_unread_ms }) => millis(oldest_unread_ms),
   });
   const note =
-    "End stops at an open transaction. Lag leaves out the records that were deleted before the group read them.";
+    "End stops at an open transaction. Lag leaves out the records that were deleted before the group read them. " +
+ "A partition without a committed offset is listed only while a member has it.";
   return card("Committed offsets", list, pager, footnote(note));
 }
 

@@ -6,7 +6,7 @@
 import { call, optional, send } from "../api.js";
 import { chart, rate, sample } from "../charts.js";
 import { h } from "../dom.js";
-import { alertOf, distinct, explanation, lostNodes, pagesFirst, troubles } from "../explain.js";
+import { alertOf, distinct, explanation, lostNodes, troubles } from "../explain.js";
 import { bytes, count, millis, percent, perSecond } from "../format.js";
 import { isHidden, isInternal, nodesUp } from "../gather.js";
 import { allAlerts, allUsage, appendedInCluster } from "../members.js";
@@ -100,13 +100,14 @@ async function load(nodeMetrics) {
     allUsage(cluster),
   ]);
   const now = local?.sums;
-  const open = pagesFirst(raised?.alerts.filter((alert) => !alert.ended_ms) ?? []);
+  const open = raised?.alerts.filter((alert) => !alert.ended_ms) ?? [];
   // The alert says the same, but only after a minute.
   const hasLostAlert = open.some(({ kind }) => kind === "node_lost");
   const findings = () => [
     ...(status && !hasLostAlert ? lostNodes(status) : []),
-    ...open.map(alertOf),
+    ...open.filter(({ severity }) => severity === "page").map(alertOf),
     ...distinct(troubles(found)).map(explanation),
+    ...open.filter(({ severity }) => severity !== "page").map(alertOf),
   ];
   const hasFindings = findings().length > 0;
   const me = status?.nodes.find(({ id }) => id === status.node);
@@ -131,7 +132,7 @@ async function load(nodeMetrics) {
       "div.card.figures",
       {},
       facts({
-        Nodes: status ? link(nodesUp(status), "cluster") : [count(cluster.nodes.length), " ", muted("(state unknown)")],
+        Nodes: status ? link(nodesUp(status), "cluster") : [count(cluster.nodes.length), " ", h("small", {}, muted("(state unknown)"))],
         [isPartial ? "Your topics" : "Topics"]: link(count(topics.length), "topics"),
         [isPartial ? "Their partitions" : "Partitions"]: count(topics.flatMap(({ partitions }) => partitions).length),
         "Stored here": bytes(now?.duramen_log_size_bytes),
