@@ -77,6 +77,8 @@ pub enum Feature {
     PrefixLimits,
     /// Quotas that name a client id, or limit requests.
     ClientQuotas,
+    /// Groups with members of both the classic protocol and KIP-848.
+    MixedGroups,
 }
 
 impl Feature {
@@ -111,7 +113,8 @@ impl Feature {
             | Self::RestoreUnfill
             | Self::InternalReserve
             | Self::PrefixLimits
-            | Self::ClientQuotas => 18,
+            | Self::ClientQuotas
+            | Self::MixedGroups => 18,
         }
     }
 

@@ -1,6 +1,8 @@
 //! Fuzzes the decoding of the records in which coordinators store their state. These describe transactional ids,
-//! share groups, and the members of consumer groups with server-side assignment.
+//! share groups, and the members of consumer groups, including their subscriptions and assignments.
 
+use duramen_api::groups::consumer;
+use duramen_model::Payload;
 use duramen_services::groups::{reencode_member, reencode_share};
 use duramen_services::transactions::reencode;
 
@@ -11,6 +13,9 @@ pub(super) fn run(bytes: &[u8]) {
             assert_eq!(reencode(&written), Some(written));
         }
     }
+    let metadata = Payload(bytes.to_vec().into());
+    consumer::has_user_data(&metadata);
+    assert!(consumer::owned_partitions(&metadata).len() <= bytes.len() / 4);
 }
 
 pub(super) fn seeds() -> Vec<Vec<u8>> {

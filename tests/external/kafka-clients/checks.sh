@@ -61,12 +61,13 @@ check_franz_go() { # [ARGUMENT-OF-GO-TEST…], such as -run TestGroupETL -v
 }
 
 # A consumer group of 20 members on three nodes while members, leaders and the coordinator are killed: with the classic
-# protocol, then with group.protocol=consumer.
+# protocol, then with group.protocol=consumer. Then it changes between the two while it runs.
 check_groups() { # [SECONDS]
   python_tools
   copy_jars "$here/java" "$installed/java"
   python "$here/groups.py" "$duramen" "$@"
   python "$here/consumer_groups.py" "$duramen" "$installed/java" "$@"
+  python "$here/protocol_change.py" "$duramen" "$installed/java"
 }
 
 # Java and librdkafka produce with tokens of a real Keycloak, which rotates its keys and then goes down.

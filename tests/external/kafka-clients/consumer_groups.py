@@ -7,8 +7,9 @@ Java's and half librdkafka's, five in each process. Members leave and are replac
 coordinator. It fails if two members own a partition at once, a living member loses its partitions, an acknowledged
 record is not processed, or a committed position goes back.
 
-Members print `assigned|revoked|lost MEMBER PARTITION TIME`, by the machine's monotonic clock in nanoseconds, and
-`PARTITION OFFSET` for each record.
+Members print `assigned|revoked|lost MEMBER PARTITION TIME`, by the machine's monotonic clock in nanoseconds,
+`PARTITION OFFSET` for each record, and `uses PLACE PROTOCOL` as they start. A file names their protocol: `consumer`,
+or a classic assignor. They restart when it changes.
 """
 
 import itertools
@@ -53,11 +54,23 @@ def overlaps(tenures: list[Tenure]) -> list[tuple[Tenure, Tenure]]:
 class Process:
     """Several members, and what they have printed."""
 
-    def __init__(self, program: list[str], output: Path) -> None:
+    def __init__(self, program: list[str], output: Path, protocol: str) -> None:
         self.output, self.errors = output, output.with_suffix(".errors")
         self.killed_ns = sys.maxsize
+        self.protocol = output.with_suffix(".protocol")
+        self.use(protocol)
         with self.output.open("ab") as out, self.errors.open("ab") as errors:
-            self.process = subprocess.Popen(program, stdout=out, stderr=errors)
+            self.process = subprocess.Popen([*program, self.protocol], stdout=out, stderr=errors)
+
+    def use(self, protocol: str) -> None:
+        new = self.protocol.with_suffix(".new")
+        new.write_text(protocol)
+        new.replace(self.protocol)
+
+    def uses_its_protocol(self) -> bool:
+        assert self.process.poll() is None, f"{self.output.name} ended: {self.errors.read_text()[-2000:]}"
+        latest = {line[1]: line[2] for line in self.lines() if line[0] == "uses"}
+        return list(latest.values()) == [self.protocol.read_text()] * MEMBERS_PER_PROCESS
 
     def kill(self) -> None:
         assert self.process.poll() is None, f"{self.output.name} ended: {self.errors.read_text()[-2000:]}"
@@ -84,8 +97,8 @@ class Process:
 class Members:
     """The processes of the group. Leaving the block ends them."""
 
-    def __init__(self, nodes: str, jars: Path, directory: Path) -> None:
-        self.nodes, self.directory = nodes, directory
+    def __init__(self, nodes: str, jars: Path, directory: Path, protocol: str = "consumer") -> None:
+        self.nodes, self.directory, self.protocol = nodes, directory, protocol
         needed = [*jars.glob("kafka-clients-*"), *jars.glob("slf4j-api-*"), *jars.glob("slf4j-simple-*")]
         classes = ":".join(map(str, [directory, *needed]))
         subprocess.run(["javac", "-cp", classes, "-d", directory, HERE / "java/Members.java"], check=True)
@@ -108,7 +121,7 @@ class Members:
         client = CLIENTS[len(self.all) % len(CLIENTS)]
         name = f"{client}-{len(self.all)}"
         program = [*self.programs[client], self.nodes, TOPIC, GROUP, name, str(MEMBERS_PER_PROCESS)]
-        self.all.append(Process(program, self.directory / name))
+        self.all.append(Process(program, self.directory / name, self.protocol))
 
     def running(self) -> list[Process]:
         return self.all[-len(CLIENTS) :]
@@ -165,7 +178,7 @@ def main(duramen: str, jars: str, seconds: str = "180") -> None:
         positions, records = Positions(settings), Records(settings)
         with Members(settings["bootstrap.servers"], Path(jars), Path(place)) as members:
             positions.start()
-            wait("members of all processes read", PATIENCE_S, lambda: all(one.lines() for one in members.all))
+            wait("members of all processes read", PATIENCE_S, lambda: all(one.tenures() for one in members.all))
             killed = churn(cluster, settings, members, records, float(seconds))
             assert killed, "no coordinator was found"
             left = records.producer.flush(PATIENCE_S)

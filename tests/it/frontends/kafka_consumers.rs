@@ -120,11 +120,16 @@ fn tools_tell_the_two_types_of_group_apart() {
     let client = &mut block_on(Client::connect(node.kafka_addr()));
     Member::join(client, "a", joining("g", "a", "log"));
     super::kafka_groups::member(client, "old", "log");
-    let rejected = beat(client, &joining("old", "a", "log"));
+    let mut worker = join("g", "log");
+    worker.protocol_type = "connect".into();
+    let rejected = block_on(client.ask(3, &worker));
+    assert_eq!(rejected.error_code, Code::InconsistentGroupProtocol.code());
+    let mut streams = join("streams", "log");
+    streams.protocols[0].name = "stream".into();
+    assert_eq!(block_on(client.ask(3, &streams)).error_code, 0);
+    let rejected = beat(client, &joining("streams", "a", "log"));
     assert_eq!(rejected.error_code, Code::GroupIdNotFound.code());
     assert!(rejected.error_message.unwrap().contains("group.protocol=classic"));
-    let rejected = block_on(client.ask(3, &join("g", "log")));
-    assert_eq!(rejected.error_code, Code::InconsistentGroupProtocol.code());
 
     let list = ListGroupsRequest::default().with_types_filter(vec!["Consumer".into()]);
     let mut listed = Vec::new();

@@ -49,6 +49,10 @@ impl Catalogue {
 struct SharedCatalogue(Mutex<Catalogue>);
 
 impl TopicLookup for SharedCatalogue {
+    fn supports(&self, _: duramen_model::Feature) -> bool {
+        true
+    }
+
     fn find(&self, name: &TopicName) -> TopicIds {
         let catalogue = self.0.lock().unwrap();
         TopicIds {

@@ -146,6 +146,8 @@ pub struct ConsumerGroup {
 /// The details specific to a member of a `ConsumerGroup`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsumerGroupMemberDetails {
+    /// Whether the member speaks the classic protocol.
+    pub is_classic: bool,
     pub epoch: i32,
     pub rack: Option<String>,
     /// The topics that the member subscribes to by name.
@@ -190,8 +192,9 @@ pub enum ConsumerGroupError {
     )]
     Full,
     #[error(
-        "the group has members that use the classic protocol, and changes its type only while it \
-         is empty: stop them first, or set group.protocol=classic"
+        "the group's classic members cannot share it with this one, because they are no plain \
+         consumers, their assignor has data of its own, or an upgrade of the cluster is unfinished: \
+         stop them first, or set group.protocol=classic"
     )]
     Classic,
     #[error("this is a share group, not a consumer group: choose another name, or delete it")]

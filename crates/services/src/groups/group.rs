@@ -49,6 +49,8 @@ pub(super) struct ConsumerGroupWithOffsets {
     /// confirmed that the catalogue was current.
     pub reconciled: Option<(TopicMetadataVersion, bool)>,
     pub phase: RebalancePhase,
+    /// After a conversion from KIP-848, the epoch that each member uses in place of the generation until the next one.
+    pub converted_epochs: BTreeMap<String, i32>,
     /// The ids given to members that have not joined yet, with their monotonic expiry times.
     pub pending_member_ids: BTreeMap<String, Duration>,
     /// The monotonic time since which members have been joining or waiting for their assignments.
@@ -108,6 +110,9 @@ impl ConsumerGroupWithOffsets {
             offsets: std::mem::take(&mut self.offsets),
             phase: if stored.members.is_empty() {
                 RebalancePhase::Empty
+            } else if stored.leader.is_empty() {
+                // The group was converted from KIP-848, and no member has assigned its partitions since.
+                RebalancePhase::Preparing { since: now, initial_delay_until: None }
             } else {
                 RebalancePhase::Stable
             },
@@ -168,7 +173,8 @@ impl ConsumerGroupWithOffsets {
     /// Checks that a request comes from a member, as [`ConsumerGroupWithOffsets::check`] does, and names the group's current generation.
     pub fn check_generation(&self, by: &GroupMemberIdentity) -> Result<(), GroupError> {
         self.check(&by.member, by.instance.as_deref())?;
-        if by.generation == self.generation { Ok(()) } else { Err(GroupError::IllegalGeneration) }
+        let current = self.converted_epochs.get(&by.member).unwrap_or(&self.generation);
+        if by.generation == *current { Ok(()) } else { Err(GroupError::IllegalGeneration) }
     }
 
     /// Returns the id of the member with the given instance id.

@@ -14,6 +14,13 @@ const ID_CLIENT_CHARS_MAX: usize = 100;
 /// The maximum size of all protocols that the members of a group offer. Kafka has four built-in assignors.
 const OFFERED_BYTES_MAX: usize = 4 * GROUP_BYTES_MAX;
 
+pub(super) fn new_member_id(join: &JoinGroupParams, step: &GroupEventInputsAndEffects) -> String {
+    let name = join.instance.as_ref().unwrap_or(&join.client);
+    let name: String = name.chars().take(ID_CLIENT_CHARS_MAX).collect();
+    let random = uuid::Builder::from_random_bytes(step.member_id_entropy.to_be_bytes()).into_uuid();
+    format!("{name}-{random}")
+}
+
 impl ConsumerGroupWithOffsets {
     /// Handles a join request. Returns `None` if the response is deferred until the next generation begins.
     pub fn join(
@@ -22,7 +29,8 @@ impl ConsumerGroupWithOffsets {
         join: JoinGroupParams,
         step: &mut GroupEventInputsAndEffects,
     ) -> Result<Option<GroupResponse>, GroupError> {
-        self.become_classic()?;
+        // An empty KIP-848 group is stored as a classic one only with its first generation.
+        self.consumers = None;
         self.check_can_join(&join)?;
         let id = join.member.clone();
         if id.is_empty() {
@@ -82,11 +90,7 @@ impl ConsumerGroupWithOffsets {
         join: JoinGroupParams,
         step: &mut GroupEventInputsAndEffects,
     ) -> Result<Option<GroupResponse>, GroupError> {
-        let name = join.instance.as_ref().unwrap_or(&join.client);
-        let name: String = name.chars().take(ID_CLIENT_CHARS_MAX).collect();
-        let random =
-            uuid::Builder::from_random_bytes(step.member_id_entropy.to_be_bytes()).into_uuid();
-        let id = format!("{name}-{random}");
+        let id = new_member_id(&join, step);
         if let Some(old) = self.member_of(join.instance.as_deref()).cloned() {
             return Ok(self.replace_static_member(&old, id, ticket, join, step));
         }
@@ -132,10 +136,12 @@ impl ConsumerGroupWithOffsets {
         member.has_synced = true;
         member.renew(step.now.monotonic);
         // Kafka keeps the assignment here, and so the member never gets a topic that it has added (KAFKA-12759).
-        let has_other_topics = self.protocol_type == consumer::PROTOCOL_TYPE
-            && member.subscription.topics != earlier.subscription.topics;
+        let has_other_topics = member.subscription.topics != earlier.subscription.topics;
+        // A cooperative member rejoins once it has released partitions. Its replacement does not know that it should.
+        let needs_assignment = self.protocol_type == consumer::PROTOCOL_TYPE
+            && (has_other_topics || earlier.is_revoking(&self.protocol));
         self.members.insert(id.clone(), member);
-        if has_other_topics || self.chosen_protocol() != self.protocol {
+        if needs_assignment || self.chosen_protocol() != self.protocol {
             self.add_to_next_generation(id, Some(earlier), ticket, join, step);
             return None;
         }

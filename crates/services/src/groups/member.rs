@@ -7,6 +7,7 @@ use duramen_api::groups::{
     PROTOCOLS_MAX, SESSION_TIMEOUT_MAX, SESSION_TIMEOUT_MIN, consumer,
 };
 use duramen_model::{Payload, TopicName};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The coordinator's state for one member of a group that uses the classic rebalance protocol.
@@ -111,6 +112,12 @@ impl ClassicMemberState {
     /// Returns whether the member has joined the next generation.
     pub fn has_joined(&self) -> bool {
         matches!(self.pending_request, Some(PendingJoinOrSync::ToJoin(_)))
+    }
+
+    /// Returns whether a consumer joined with partitions that its assignment takes away.
+    pub fn is_revoking(&self, protocol: &str) -> bool {
+        let assigned: BTreeSet<_> = consumer::partitions(&self.assignment).into_iter().collect();
+        consumer::owned_partitions(&self.metadata(protocol)).iter().any(|at| !assigned.contains(at))
     }
 
     pub fn supports(&self, protocol: &str) -> bool {

@@ -328,7 +328,13 @@ fn dispatch_group_request(
     if let Some(client) = by {
         step.joiner = group.authorize(&request, &**client)?;
     }
+    let is_of_consumers = group.consumers.as_ref().is_some_and(|all| all.has_members());
     match request {
+        GroupRequest::Join(_) | GroupRequest::Sync(_) | GroupRequest::Heartbeat(_)
+            if is_of_consumers =>
+        {
+            group.serve_classic_member(request, by.as_deref(), step)
+        }
         GroupRequest::Join(join) => return group.join(ticket, *join, step),
         GroupRequest::Sync(sync) => return group.sync(ticket, sync, step),
         GroupRequest::Heartbeat(by) => group.heartbeat(&by, step),

@@ -57,7 +57,7 @@ impl ConsumerGroupWithOffsets {
     }
 
     /// Checks that the client may affect these members, which requires permission to consume the topics that they read.
-    fn check_members<'m>(
+    pub fn check_members<'m>(
         &self,
         members: impl IntoIterator<Item = &'m ClassicMemberState>,
         client: &dyn GroupClientPermissions,

@@ -77,6 +77,7 @@ impl ConsumerGroupWithOffsets {
 
     /// Begins the next generation. Members that have not rejoined are removed, unless they are static members.
     fn next_generation(&mut self, step: &mut GroupEventInputsAndEffects) {
+        self.converted_epochs.clear();
         let members_before = self.members.len();
         self.members.retain(|_, member| member.has_joined() || member.instance.is_some());
         if self.members.len() < members_before {

@@ -6,7 +6,7 @@ use super::group::ConsumerGroupWithOffsets;
 use super::step::GroupEventInputsAndEffects;
 use super::stored;
 use duramen_hooks::injected::{InjectedBug, is_injected};
-use duramen_model::{TopicId, TopicName};
+use duramen_model::{Feature, TopicId, TopicName};
 use std::fmt;
 use std::sync::Arc;
 
@@ -25,6 +25,9 @@ pub trait TopicLookup: Send + Sync + fmt::Debug {
 
     /// Returns a new snapshot of the cluster's topics, or `None` if the snapshot `known` is still current.
     fn list(&self, known: &ClusterTopicsSnapshot) -> Option<ClusterTopicsSnapshot>;
+
+    /// Returns whether all nodes can read the records of a feature.
+    fn supports(&self, feature: Feature) -> bool;
 }
 
 /// The result of [`TopicLookup::find`].

@@ -1,4 +1,4 @@
-"""Members with `group.protocol=consumer`, each of which leaves after a while and is replaced.
+"""Members of a group, each of which leaves after a while and is replaced.
 
 ../consumer_groups.py says what they print. Any error but a refused commit ends the process.
 """
@@ -10,6 +10,7 @@ import sys
 import threading
 import time
 import traceback
+from pathlib import Path
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 
@@ -30,7 +31,7 @@ def commit(consumer: Consumer) -> None:
             print(f"no commit: {refused}", file=sys.stderr)
 
 
-def member(nodes: str, topic: str, group: str, name: str) -> None:
+def member(nodes: str, topic: str, group: str, name: str, protocol_file: Path) -> None:
     def note(event: str, partitions: list[TopicPartition]) -> None:
         for at in partitions:
             say(f"{event} {name} {at.partition} {time.monotonic_ns()}")
@@ -39,11 +40,14 @@ def member(nodes: str, topic: str, group: str, name: str) -> None:
         commit(consumer)
         note("revoked", partitions)
 
+    protocol = protocol_file.read_text()
+    say(f"uses {name.rpartition('.')[0]} {protocol}")
+    choice = {"group.protocol": protocol} if protocol == "consumer" else {"partition.assignment.strategy": protocol}
     consumer = Consumer(
         {
+            **choice,
             "bootstrap.servers": nodes,
             "group.id": group,
-            "group.protocol": "consumer",
             "auto.offset.reset": "error",
             "enable.auto.commit": False,
             "fetch.min.bytes": 100_000,
@@ -59,7 +63,7 @@ def member(nodes: str, topic: str, group: str, name: str) -> None:
         on_lost=lambda _, partitions: note("lost", partitions),
     )
     end = time.monotonic() + random.uniform(*LIFE_S)
-    while (now := time.monotonic()) < end:
+    while (now := time.monotonic()) < end and protocol_file.read_text() == protocol:
         while time.monotonic() < now + COMMIT_EVERY_S:
             message = consumer.poll(COMMIT_EVERY_S)
             if message is None:
@@ -73,11 +77,11 @@ def member(nodes: str, topic: str, group: str, name: str) -> None:
     consumer.close()
 
 
-def main(nodes: str, topic: str, group: str, name: str, count: str) -> None:
+def main(nodes: str, topic: str, group: str, name: str, count: str, protocol_file: str) -> None:
     def run(place: int) -> None:
         try:
             for life in itertools.count():
-                member(nodes, topic, group, f"{name}.{place}.{life}")
+                member(nodes, topic, group, f"{name}.{place}.{life}", Path(protocol_file))
         except Exception:
             traceback.print_exc()
             os._exit(1)

@@ -4,6 +4,8 @@ use super::{ALL_PARTITIONS, TOPIC};
 use crate::kafka::subscription;
 use crate::workloads::{ensure, report};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use duramen_api::groups::consumer;
+use duramen_model::Payload;
 use kafka_protocol::messages::JoinGroupResponse;
 use kafka_protocol::messages::sync_group_request::SyncGroupRequestAssignment;
 
@@ -31,8 +33,10 @@ pub fn assign(joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
 
 /// Returns the partitions of an assignment, and checks that it was computed for this generation.
 pub fn decode(mut assignment: Bytes, generation: i32) -> Vec<i32> {
-    if assignment.is_empty() {
-        return Vec::new();
+    let payload = Payload(assignment.clone());
+    if !consumer::has_user_data(&payload) {
+        // The leader has left the member out, or the coordinator has assigned its partitions.
+        return consumer::partitions(&payload).iter().map(|at| at.partition as i32).collect();
     }
     assignment.advance(HEADER_BYTES);
     let partitions = (0..assignment.get_i32()).map(|_| assignment.get_i32()).collect();

@@ -49,7 +49,8 @@ impl GroupHistory {
     }
 
     pub fn assigned(&mut self, protocol: Protocol, new: &Assignment) -> CheckResult {
-        for old in &self.assignments {
+        // In a mixed group, an epoch is a member's own at one time and a generation at another.
+        for old in self.assignments.iter().filter(|_| protocol != Protocol::Mixed) {
             let detail = || format!("{new:?}, after {old:?}");
             if protocol == Protocol::Consumer {
                 // Each member counts its own epochs.

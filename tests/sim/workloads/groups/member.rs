@@ -30,6 +30,8 @@ pub enum Protocol {
     Classic,
     /// KIP-848.
     Consumer,
+    /// Each member chooses one of the two whenever it restarts.
+    Mixed,
 }
 
 impl Protocol {
@@ -37,6 +39,7 @@ impl Protocol {
         match self {
             Self::Classic => "classic",
             Self::Consumer => "consumer",
+            Self::Mixed => "mixed",
         }
     }
 }
@@ -58,6 +61,7 @@ impl MemberOptions {
 
 pub struct Member {
     options: MemberOptions,
+    is_classic: bool,
     pub client: Client,
     chance: Chance,
     pub id: String,
@@ -91,6 +95,7 @@ impl Member {
         let mut chance = Chance::new(seed);
         Self {
             options,
+            is_classic: options.protocol != Protocol::Consumer,
             client,
             instance: (chance.below(3) == 0).then(|| format!("instance-{seed:x}")),
             chance,
@@ -126,10 +131,10 @@ impl Member {
             let before = self.partitions();
             let sent_at = elapsed();
             self.client.has_lost = false;
-            let outcome = match self.protocol() {
-                Protocol::Classic if is_joining => self.join_classic().await,
-                Protocol::Classic => self.heartbeat_classic().await,
-                Protocol::Consumer => self.heartbeat(self.epoch).await,
+            let outcome = match (self.is_classic, is_joining) {
+                (true, true) => self.join_classic().await,
+                (true, false) => self.heartbeat_classic().await,
+                (false, _) => self.heartbeat(self.epoch).await,
             };
             self.has_stray_request |= is_joining && self.client.has_lost;
             if let Err(code) = outcome {
@@ -168,8 +173,12 @@ impl Member {
     pub fn restart(&mut self) {
         self.epoch = 0;
         self.owned.clear();
+        let was_classic = self.is_classic;
+        if self.protocol() == Protocol::Mixed {
+            self.is_classic = self.chance.below(3) > 0;
+        }
         // KIP-848 clients choose their ids, and may use one again.
-        if self.protocol() == Protocol::Classic || self.chance.coin() {
+        if was_classic || self.is_classic || self.chance.coin() {
             self.id.clear();
             self.has_stray_request &= self.instance.is_some();
         }
@@ -178,17 +187,17 @@ impl Member {
     /// Ignores a refusal, because the member may have been removed already.
     pub async fn leave(&mut self) {
         self.client.has_lost = false;
-        match (self.protocol(), self.instance.is_some()) {
-            (Protocol::Consumer, false) => _ = self.heartbeat(LEAVE_EPOCH).await,
-            (Protocol::Consumer, true) => _ = self.heartbeat(STATIC_LEAVE_EPOCH).await,
-            (Protocol::Classic, false) => {
+        match (self.is_classic, self.instance.is_some()) {
+            (false, false) => _ = self.heartbeat(LEAVE_EPOCH).await,
+            (false, true) => _ = self.heartbeat(STATIC_LEAVE_EPOCH).await,
+            (true, false) => {
                 let request = LeaveGroupRequest::default()
                     .with_group_id(group_id(self.protocol().group()))
                     .with_member_id(self.id.clone().into());
                 _ = self.client.ask(&self.coordinator(), (2, request), |it| it.error_code).await;
             }
             // Its next instance replaces it.
-            (Protocol::Classic, true) => {}
+            (true, true) => {}
         }
         self.has_stray_request |= self.client.has_lost;
         self.restart();

@@ -1,4 +1,4 @@
-//! Consumer groups of both protocols, with dynamic and static members. No partition has two owners, a member that was
+//! Consumer groups of either protocol or of both, with dynamic and static members. No partition has two owners, a member that was
 //! replaced cannot commit, and no acknowledged commit is lost. A member appends a record to each of its partitions and
 //! commits the offsets behind them, so a backup must have no committed offset beyond an end.
 
@@ -26,7 +26,7 @@ use duramen_model::{Clock, Record, SystemClock};
 use duramen_sim::elapsed;
 use futures_util::future::{join_all, join3};
 use history::{Assignment, GroupHistory, ONE_OWNER};
-use member::Protocol::{self, Classic, Consumer};
+use member::Protocol::{self, Classic, Consumer, Mixed};
 use member::{Member, MemberOptions};
 use std::cell::{RefCell, RefMut};
 use std::rc::Rc;
@@ -56,7 +56,8 @@ const TOPIC: &str = "shared";
 const PARTITIONS: usize = 2;
 /// One more partition has a constant offset. It keeps a group without members alive, so that its epochs never restart.
 const ALL_PARTITIONS: usize = PARTITIONS + 1;
-const PROTOCOL_CHOICES: [&[Protocol]; 3] = [&[Classic], &[Consumer], &[Classic, Consumer]];
+const PROTOCOL_CHOICES: [&[Protocol]; 4] =
+    [&[Classic], &[Consumer], &[Classic, Consumer], &[Mixed]];
 const POLL_INTERVAL: Duration = Duration::from_millis(60);
 /// A zombie uses one of so many assignments that were outdated last.
 const ZOMBIE_CHOICES: usize = 3;
@@ -66,7 +67,7 @@ struct Groups {
     seed: u64,
     /// Each has one group.
     protocols: &'static [Protocol],
-    histories: [RefCell<GroupHistory>; 2],
+    histories: [RefCell<GroupHistory>; 3],
     deletions: Deletions,
 }
 
@@ -125,7 +126,7 @@ impl Workload for Groups {
     fn check(&self) -> Step<'_> {
         Box::pin(async {
             self.check_all_offsets(Client::new(&self.cluster), elapsed()).await;
-            let checks = self.protocols.iter().map(|protocol| {
+            let checks = self.protocols.iter().filter(|it| **it != Mixed).map(|protocol| {
                 steady::check(&self.cluster, *protocol, chance_for(self.seed, protocol.group()))
             });
             join_all(checks).await;

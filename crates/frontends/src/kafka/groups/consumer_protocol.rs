@@ -24,7 +24,8 @@ use kafka_protocol::protocol::StrBytes;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// The member type that `ConsumerGroupDescribe` reports for a member that uses the KIP-848 protocol.
+/// The member types that `ConsumerGroupDescribe` reports.
+const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
 
 /// Handles `ConsumerGroupHeartbeat`, with which a member joins, stays in or leaves a consumer group. The response
@@ -193,7 +194,7 @@ fn describe_member(
         .with_subscribed_topic_regex(pattern.map(StrBytes::from))
         .with_assignment(assigned)
         .with_target_assignment(target)
-        .with_member_type(CONSUMER_MEMBER))
+        .with_member_type(if details.is_classic { CLASSIC_MEMBER } else { CONSUMER_MEMBER }))
 }
 
 /// Checks the epoch of a member of a KIP-848 group. The check always passes for a classic group.

@@ -507,6 +507,10 @@ fn without_types(listed: Vec<(ListedGroup, GroupType)>) -> Vec<ListedGroup> {
 }
 
 impl TopicLookup for NodeTopicService {
+    fn supports(&self, feature: duramen_model::Feature) -> bool {
+        self.control().catalogue().supports(feature)
+    }
+
     fn list(&self, known: &ClusterTopicsSnapshot) -> Option<ClusterTopicsSnapshot> {
         known.rebuild_if_changed(&self.control().catalogue_with_restoring())
     }

@@ -41,8 +41,6 @@ impl ConsumerGroupState {
             // Show an unowned partition under the member that will receive it with its next heartbeat.
             let coming = member.target.iter().filter(|at| !self.owned_partitions.contains(at));
             let reads = member.assigned.iter().chain(&member.revoking).chain(coming);
-            let reads = by_topic(&reads.copied().collect(), list);
-            let reads: Vec<_> = reads.into_iter().map(|(_, name, all)| (name, all)).collect();
             let topics: Vec<_> =
                 member.subscription.existing_topic_names(list).into_iter().cloned().collect();
             DescribedMember {
@@ -51,7 +49,7 @@ impl ConsumerGroupState {
                 client: member.client.clone(),
                 host: member.host.clone(),
                 metadata: consumer::subscription(&topics),
-                assignment: consumer::assignment(&reads),
+                assignment: consumer::assignment(&by_name(&reads.copied().collect(), list)),
                 silent_for: now.saturating_sub(member.last_heartbeat_at),
                 is_awaited: !member.revoking.is_empty()
                     || !member.assigned.is_subset(&member.target),
@@ -76,6 +74,7 @@ impl ConsumerGroupState {
         let list = &*self.topic_list;
         let member = |member: &ConsumerMemberState| ConsumerGroupMemberDetails {
             epoch: if member.is_paused { PAUSES } else { member.epoch },
+            is_classic: member.classic.is_some(),
             rack: member.rack.clone(),
             names: member.subscription.names.clone(),
             pattern: member.subscription.pattern.clone(),
@@ -84,6 +83,14 @@ impl ConsumerGroupState {
         };
         ConsumerGroup { state: self.state(), members: self.members.values().map(member).collect() }
     }
+}
+
+/// Groups partitions by the name of their topic, as the classic protocol does.
+pub(super) fn by_name(
+    partitions: &TopicIdPartitionSet,
+    list: &ClusterTopicsSnapshot,
+) -> Vec<(TopicName, Vec<u32>)> {
+    by_topic(partitions, list).into_iter().map(|(_, name, all)| (name, all)).collect()
 }
 
 /// Groups partitions by topic, omitting deleted topics.

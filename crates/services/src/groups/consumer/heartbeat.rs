@@ -126,14 +126,18 @@ impl ConsumerGroupState {
     fn sender(&self, heartbeat: &ConsumerHeartbeat) -> Result<Option<String>, ConsumerGroupError> {
         let member = self.members.get(&heartbeat.member);
         let is_same = |member: &ConsumerMemberState| {
-            heartbeat.instance.is_none() || member.instance == heartbeat.instance
+            member.classic.is_none()
+                && (heartbeat.instance.is_none() || member.instance == heartbeat.instance)
         };
         let Some(member) = member.filter(|member| is_same(member)) else {
             return match (self.member_of(heartbeat.instance.as_deref()), heartbeat.epoch) {
-                (_, JOINS) if member.is_some() => {
-                    Err(ConsumerGroupError::Invalid("a member cannot change its instance id"))
+                (_, JOINS) if member.is_some() => Err(ConsumerGroupError::Invalid(
+                    "a member cannot change its instance id or its protocol",
+                )),
+                // A static member of the classic protocol stops without a word.
+                (Some((id, holder)), JOINS) if holder.is_paused || holder.classic.is_some() => {
+                    Ok(Some(id.clone()))
                 }
-                (Some((id, holder)), JOINS) if holder.is_paused => Ok(Some(id.clone())),
                 (Some(_), JOINS) => Err(ConsumerGroupError::UnreleasedInstance),
                 (Some(_), _) => Err(GroupError::FencedInstance.into()),
                 (None, JOINS) if self.members.len() >= MEMBERS_MAX => Err(ConsumerGroupError::Full),
@@ -153,14 +157,17 @@ impl ConsumerGroupState {
     }
 
     /// Returns the member with the given instance id, and its member id.
-    fn member_of(&self, instance: Option<&str>) -> Option<(&String, &ConsumerMemberState)> {
+    pub(super) fn member_of(
+        &self,
+        instance: Option<&str>,
+    ) -> Option<(&String, &ConsumerMemberState)> {
         let instance = instance?;
         self.members.iter().find(|(_, member)| member.instance.as_deref() == Some(instance))
     }
 
     /// Adds a member to the group. For a rejoining member, `before` is its previous member id. Such a member is assumed
     /// to have stopped reading all its partitions, and is given its previous assignment again.
-    fn join(
+    pub(super) fn join(
         &mut self,
         id: &str,
         before: Option<&str>,
@@ -187,6 +194,8 @@ impl ConsumerGroupState {
         member.client = heartbeat.client.clone();
         member.host = heartbeat.host.clone();
         member.is_paused = false;
+        member.classic = None;
+        member.rejoin_deadline = None;
         member.owner = None;
         member.last_heartbeat_at = now;
         member.unconfirmed_until = now + CONFIRMATION_WAIT;
@@ -195,7 +204,7 @@ impl ConsumerGroupState {
     }
 
     /// Updates a member with the subscription and settings from its heartbeat.
-    fn update(
+    pub(super) fn update(
         &mut self,
         id: &str,
         heartbeat: &ConsumerHeartbeat,
@@ -277,8 +286,8 @@ impl ConsumerGroupState {
         }
     }
 
-    /// Removes members at an operator's request, which arrives as the classic protocol's `LeaveGroup`.
-    pub(super) fn remove_by_operator(
+    /// Handles `LeaveGroup`, which comes from a classic member or from an operator.
+    pub(super) fn leave_group(
         &mut self,
         members: Vec<LeavingMember>,
         step: &mut GroupEventInputsAndEffects,
@@ -288,11 +297,13 @@ impl ConsumerGroupState {
                 Some(instance) => self.member_of(Some(instance)),
                 None => self.members.get_key_value(&member),
             };
-            let id = found.ok_or(GroupError::UnknownMember)?.0.clone();
+            let (id, found) = found.ok_or(GroupError::UnknownMember)?;
+            let what = if found.classic.is_some() { "left" } else { "was removed" };
+            let id = id.clone();
             if !member.is_empty() && member != id {
                 return Err(GroupError::FencedInstance);
             }
-            self.remove(&id, "was removed", step);
+            self.remove(&id, what, step);
             Ok(())
         });
         GroupResponse::Left(left.collect())

@@ -14,6 +14,14 @@ use std::time::Duration;
 /// about to start reading it.
 pub(super) const CONFIRMATION_WAIT: Duration = Duration::from_secs(15);
 
+/// The settings of a member that speaks the classic protocol.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct ClassicSession {
+    pub timeout: Duration,
+    /// The names of its assignors, in its order of preference.
+    pub protocols: Vec<String>,
+}
+
 /// A member of a KIP-848 group. Only `owner` and the fields up to `assigned_in` are persisted.
 #[derive(Debug, Default)]
 pub(super) struct ConsumerMemberState {
@@ -24,6 +32,7 @@ pub(super) struct ConsumerMemberState {
     pub rebalance_timeout: Duration,
     pub assignor: Option<Assignor>,
     pub subscription: Subscription,
+    pub classic: Option<ClassicSession>,
     pub epoch: i32,
     /// The member's previous epoch, which it keeps sending if it has missed the last heartbeat response.
     pub previous_epoch: i32,
@@ -46,6 +55,8 @@ pub(super) struct ConsumerMemberState {
     pub last_heartbeat_at: Duration,
     /// The monotonic deadline by which the member must release the partitions in `revoking`, or else be removed.
     pub revocation_deadline: Duration,
+    /// Set while a classic member is told to rejoin: the monotonic time at which it is removed if it has not.
+    pub rejoin_deadline: Option<Duration>,
     /// The monotonic time before which no partition is revoked from the member; see [`CONFIRMATION_WAIT`].
     pub unconfirmed_until: Duration,
     /// The fingerprint of the topic list against which the subscription was last resolved, and the monotonic time of
@@ -63,12 +74,14 @@ impl ConsumerMemberState {
     /// Returns the time at which the member is removed, unless it sends a heartbeat and releases its revoked
     /// partitions.
     pub fn removed_at(&self, session_timeout: Duration) -> Duration {
-        let session_ends = self.last_heartbeat_at + session_timeout;
-        if self.revoking.is_empty() {
-            session_ends
-        } else {
-            session_ends.min(self.revocation_deadline)
-        }
+        let revocation = (!self.revoking.is_empty()).then_some(self.revocation_deadline);
+        let deadlines = revocation.into_iter().chain(self.rejoin_deadline);
+        deadlines.fold(self.session_ends(session_timeout), Duration::min)
+    }
+
+    /// A classic member has a session timeout of its own, instead of the coordinator's.
+    pub fn session_ends(&self, session_timeout: Duration) -> Duration {
+        self.last_heartbeat_at + self.classic.as_ref().map_or(session_timeout, |own| own.timeout)
     }
 
     /// Advances the member to its next epoch. Set `has_released` if the member has given up partitions. Offset commits

@@ -14,6 +14,8 @@
 //! because they can be recomputed from the stored state.
 
 mod assignors;
+mod classic_members;
+mod conversion;
 mod describe;
 mod heartbeat;
 mod member;
@@ -95,7 +97,11 @@ impl ConsumerGroupState {
         let member = self.members.get(&by.member).filter(|member| !member.is_paused);
         let member = member.ok_or(GroupError::UnknownMember)?;
         let is_valid = (member.commits_from..=member.epoch).contains(&by.generation);
-        if is_valid { Ok(()) } else { Err(ConsumerGroupError::StaleEpoch) }
+        match member.classic {
+            _ if is_valid => Ok(()),
+            Some(_) => Err(GroupError::IllegalGeneration.into()),
+            None => Err(ConsumerGroupError::StaleEpoch),
+        }
     }
 
     /// Checks that the member `by` may commit `offsets`. Unlike [`ConsumerGroupState::check_epoch`], this accepts a
@@ -110,7 +116,10 @@ impl ConsumerGroupState {
             known.is_some_and(|(member, id)| member.holds_since((id, at.partition), by.generation))
         };
         match self.check_epoch(by) {
-            Err(ConsumerGroupError::StaleEpoch) if offsets.iter().all(is_kept) => {
+            Err(
+                ConsumerGroupError::StaleEpoch
+                | ConsumerGroupError::Group(GroupError::IllegalGeneration),
+            ) if offsets.iter().all(is_kept) => {
                 coverage_point!("groups.stale-commit-for-kept-partitions");
                 Ok(())
             }
@@ -141,9 +150,10 @@ impl ConsumerGroupState {
         let session = step.options.session_timeout;
         if self.next_timeout_check_at.is_some_and(|at| at <= now) {
             let gone = self.members.iter().filter(|(_, one)| one.removed_at(session) <= now);
-            let gone: Vec<_> = gone.map(|(id, one)| (id.clone(), one.last_heartbeat_at)).collect();
-            for (id, heard_at) in gone {
-                let what = if heard_at + session <= now {
+            let gone: Vec<_> =
+                gone.map(|(id, one)| (id.clone(), one.session_ends(session))).collect();
+            for (id, session_ends) in gone {
+                let what = if session_ends <= now {
                     "sent no heartbeat in time"
                 } else {
                     "did not release its partitions in time"

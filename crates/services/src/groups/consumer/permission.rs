@@ -5,7 +5,7 @@ use super::member::ConsumerMemberState;
 use super::topic_list::ClusterTopicsSnapshot;
 use crate::groups::permission::{check_consume_all, check_consume_any, check_own_subscription};
 use duramen_api::groups::assigned::{ConsumerHeartbeat, JOINS};
-use duramen_api::groups::{GroupClientPermissions, GroupError, GroupRequest};
+use duramen_api::groups::{GroupClientPermissions, GroupError, GroupRequest, SyncGroupParams};
 
 impl ConsumerGroupState {
     /// Authorizes a heartbeat. Joining, leaving or changing a subscription can move any member's partitions, so for
@@ -43,7 +43,12 @@ impl ConsumerGroupState {
     ) -> Result<(), GroupError> {
         let list = &*self.topic_list;
         match request {
-            GroupRequest::Leave(_) => check_members(self.members.values(), client, list),
+            GroupRequest::Join(_) | GroupRequest::Leave(_) => {
+                check_members(self.members.values(), client, list)
+            }
+            GroupRequest::Heartbeat(by) | GroupRequest::Sync(SyncGroupParams { by, .. }) => {
+                check_members(self.members.get(&by.member), client, list)
+            }
             GroupRequest::Commit(commit) | GroupRequest::Reset(commit) => {
                 let member = commit.by.as_ref().and_then(|by| self.members.get(&by.member));
                 check_members(member, client, list)

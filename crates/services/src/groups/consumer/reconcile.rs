@@ -123,13 +123,7 @@ impl ConsumerGroupState {
             self.owned_partitions.remove(at);
         }
         if surplus.is_empty() {
-            self.take_from_paused(member, step);
-            for at in member.target.iter().filter(|at| !is_deleted(at)) {
-                if self.owned_partitions.insert(*at) {
-                    member.assigned.insert(*at);
-                    member.unconfirmed_until = now + CONFIRMATION_WAIT;
-                }
-            }
+            self.acquire(member, step);
         } else if member.unconfirmed_until <= now {
             member.revoking.extend(surplus);
             member.assigned.retain(|at| !member.revoking.contains(at));
@@ -140,6 +134,21 @@ impl ConsumerGroupState {
             changed = changed.max(HeartbeatEffectOnMember::Assignment);
         }
         changed
+    }
+
+    /// Gives a member the free partitions of its target.
+    pub(super) fn acquire(
+        &mut self,
+        member: &mut ConsumerMemberState,
+        step: &mut GroupEventInputsAndEffects,
+    ) {
+        self.take_from_paused(member, step);
+        for at in member.target.iter().filter(|at| self.topic_list.get(at.0).is_some()) {
+            if self.owned_partitions.insert(*at) {
+                member.assigned.insert(*at);
+                member.unconfirmed_until = step.now.monotonic + CONFIRMATION_WAIT;
+            }
+        }
     }
 
     /// Frees the partitions that were being revoked from a member. Returns whether there were any.
@@ -153,7 +162,7 @@ impl ConsumerGroupState {
 
     /// Frees the partitions in `recipient`'s target assignment that are held by paused members (static members whose client
     /// has stopped). A paused member is not reading, so there is no need to wait for it to release them.
-    fn take_from_paused(
+    pub(super) fn take_from_paused(
         &mut self,
         recipient: &ConsumerMemberState,
         step: &mut GroupEventInputsAndEffects,

@@ -10,7 +10,11 @@ impl ConsumerGroupState {
         for (member, restored) in self.members.values().zip(successor.members.values()) {
             assert_restored!(member, restored, [instance, client, host, rebalance_timeout]);
             assert_restored!(member, restored, [epoch, previous_epoch, commits_from, is_paused]);
-            assert_restored!(member, restored, [assignor, subscription, assigned, revoking]);
+            assert_restored!(
+                member,
+                restored,
+                [classic, assignor, subscription, assigned, revoking]
+            );
             for (partition, epoch) in &restored.assigned_in {
                 assert!(
                     member.assigned_in.get(partition) == Some(epoch),

@@ -1,9 +1,9 @@
-//! Connects KIP-848 groups to the rest of the coordinator: requests, timers, records, and changes of a group's type.
+//! Connects KIP-848 groups to the rest of the coordinator: requests, timers and records.
 
 use super::member::CONFIRMATION_WAIT;
-use super::{ConsumerGroupState, heartbeat, stored};
+use super::{heartbeat, stored};
 use crate::groups::GroupCoordinatorState;
-use crate::groups::group::{ConsumerGroupWithOffsets, RebalancePhase};
+use crate::groups::group::ConsumerGroupWithOffsets;
 use crate::groups::step::GroupEventInputsAndEffects;
 use crate::groups::stored::{UnreadableGroupRecord, group_key};
 use crate::state_machine::StateChangesAndResponses;
@@ -13,8 +13,10 @@ use duramen_api::groups::assigned::{
     MemberHeartbeatResponse,
 };
 use duramen_api::groups::{
-    GROUP_ID_BYTES_MAX, GroupClientPermissions, GroupError, GroupResponse, LeavingMember,
+    GROUP_ID_BYTES_MAX, GroupClientPermissions, GroupError, GroupRequest, GroupResponse,
+    LeavingMember,
 };
+use duramen_model::Feature;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -93,25 +95,17 @@ impl ConsumerGroupWithOffsets {
         let response = match &mut self.consumers {
             Some(consumers) => consumers.heartbeat(heartbeat, client, step)?,
             None => {
-                let group = Arc::clone(&self.id);
-                let generation = self.generation;
-                let list = Arc::clone(&step.topic_list);
-                let mut new = Box::new(ConsumerGroupState {
-                    group,
-                    topic_list: list,
-                    generation,
-                    ..ConsumerGroupState::default()
-                });
-                if heartbeat.epoch == JOINS && !self.members.is_empty() {
-                    client.map_or(Ok(()), |client| new.authorize_heartbeat(heartbeat, client))?;
-                    return Err(ConsumerGroupError::Classic);
+                if let Some(client) = client.filter(|_| heartbeat.epoch == JOINS) {
+                    self.check_members(self.members.values(), client)?;
                 }
+                let mut new = match self.to_consumers(step) {
+                    Err(_) if heartbeat.epoch != JOINS => {
+                        return Err(GroupError::UnknownMember.into());
+                    }
+                    converted => converted?,
+                };
                 let response = new.heartbeat(heartbeat, client, step)?;
-                new.is_record_due = true;
-                self.pending_member_ids.clear();
-                self.phase = RebalancePhase::Empty;
-                self.sync_due = None;
-                self.consumers = Some(new);
+                self.become_consumers(new, step);
                 response
             }
         };
@@ -119,14 +113,25 @@ impl ConsumerGroupWithOffsets {
         Ok(response)
     }
 
-    /// Converts the group to the classic protocol, or fails if it still has KIP-848 members. The conversion is not
-    /// persisted until the group's first classic generation is stored.
-    pub fn become_classic(&mut self) -> Result<(), GroupError> {
-        if self.consumers.as_ref().is_some_and(|consumers| consumers.has_members()) {
-            return Err(GroupError::InconsistentProtocol);
-        }
-        self.consumers = None;
-        Ok(())
+    /// Handles the join, sync or heartbeat of a classic member in a KIP-848 group.
+    pub fn serve_classic_member(
+        &mut self,
+        request: GroupRequest,
+        client: Option<&dyn GroupClientPermissions>,
+        step: &mut GroupEventInputsAndEffects,
+    ) -> Result<GroupResponse, GroupError> {
+        let all = self.consumers.as_mut().ok_or(GroupError::UnknownMember)?;
+        let response = match request {
+            GroupRequest::Join(_) if !step.topics.supports(Feature::MixedGroups) => {
+                Err(GroupError::InconsistentProtocol)
+            }
+            GroupRequest::Join(join) => all.join_classic(*join, client, step),
+            GroupRequest::Sync(sync) => all.sync_classic(sync, step),
+            GroupRequest::Heartbeat(by) => all.heartbeat_classic(&by, client, step),
+            _ => Err(GroupError::UnknownMember),
+        };
+        self.store_consumers(step);
+        response
     }
 
     /// Removes members from the group, whether it uses the classic or the KIP-848 protocol.
@@ -136,7 +141,7 @@ impl ConsumerGroupWithOffsets {
         step: &mut GroupEventInputsAndEffects,
     ) -> GroupResponse {
         let Some(consumers) = &mut self.consumers else { return self.leave(members, step) };
-        let response = consumers.remove_by_operator(members, step);
+        let response = consumers.leave_group(members, step);
         self.store_consumers(step);
         response
     }
@@ -152,8 +157,9 @@ impl ConsumerGroupWithOffsets {
         self.store_consumers(step);
     }
 
-    /// Stores the group-level record of a KIP-848 group, if its epochs have changed.
+    /// Stores the group-level record of a KIP-848 group, if its epochs have changed, or converts the group.
     fn store_consumers(&mut self, step: &mut GroupEventInputsAndEffects) {
+        self.become_classic_if_due(step);
         let Some(consumers) = self.consumers.as_mut().filter(|all| all.is_record_due) else {
             return;
         };

@@ -2,7 +2,7 @@
 
 use super::ConsumerGroupState;
 use super::assignors::Assignor;
-use super::member::ConsumerMemberState;
+use super::member::{ClassicSession, ConsumerMemberState};
 use super::subscription::Subscription;
 use crate::groups::stored::{RecordValueReader, UnreadableGroupRecord, millis, put, put_len};
 use bytes::{Buf, BufMut, Bytes};
@@ -18,6 +18,8 @@ const MEMBER_VERSION: u8 = 1;
 const MEMBER_VERSION_WITH_EPOCHS: u8 = 2;
 /// The format version of a member record that stores both those epochs and the member's owner.
 const MEMBER_VERSION_WITH_OWNER: u8 = 3;
+/// The format version of the record of a member that speaks the classic protocol.
+const CLASSIC_MEMBER_VERSION: u8 = 4;
 
 pub(super) fn encode_group(consumers: &ConsumerGroupState, at: Timestamp) -> Bytes {
     let mut value = vec![GROUP_VERSION];
@@ -43,9 +45,11 @@ pub(super) fn read_group(
 
 pub(super) fn encode_member(member: &ConsumerMemberState) -> Bytes {
     let Subscription { names, pattern, topics, .. } = &member.subscription;
-    let has_owner = member.owner.is_some();
-    let mut value =
-        vec![if has_owner { MEMBER_VERSION_WITH_OWNER } else { MEMBER_VERSION_WITH_EPOCHS }];
+    let mut value = vec![match (&member.classic, &member.owner) {
+        (Some(_), _) => CLASSIC_MEMBER_VERSION,
+        (None, Some(_)) => MEMBER_VERSION_WITH_OWNER,
+        (None, None) => MEMBER_VERSION_WITH_EPOCHS,
+    }];
     for epoch in [member.epoch, member.previous_epoch, member.commits_from] {
         value.put_i32(epoch);
     }
@@ -72,6 +76,12 @@ pub(super) fn encode_member(member: &ConsumerMemberState) -> Bytes {
     for at in member.assigned.union(&member.revoking) {
         value.put_i32(member.assigned_in.get(at).copied().unwrap_or(member.commits_from));
     }
+    if let Some(ClassicSession { timeout, protocols }) = &member.classic {
+        value.put_u64(millis(*timeout));
+        put_len(&mut value, protocols.len());
+        protocols.iter().for_each(|name| put(&mut value, name.as_bytes()));
+        value.put_u8(member.owner.is_some().into());
+    }
     if let Some(owner) = &member.owner {
         put(&mut value, owner.as_bytes());
     }
@@ -79,7 +89,7 @@ pub(super) fn encode_member(member: &ConsumerMemberState) -> Bytes {
 }
 
 pub(super) fn read_member(value: Bytes) -> Result<ConsumerMemberState, UnreadableGroupRecord> {
-    let known = MEMBER_VERSION..=MEMBER_VERSION_WITH_OWNER;
+    let known = MEMBER_VERSION..=CLASSIC_MEMBER_VERSION;
     let version =
         value.first().copied().filter(|it| known.contains(it)).ok_or(UnreadableGroupRecord)?;
     let stores_epochs = version >= MEMBER_VERSION_WITH_EPOCHS;
@@ -116,7 +126,15 @@ pub(super) fn read_member(value: Bytes) -> Result<ConsumerMemberState, Unreadabl
         let epoch = if stores_epochs { reader.0.try_get_i32()? } else { member.commits_from };
         member.assigned_in.insert(*at, epoch);
     }
-    if version == MEMBER_VERSION_WITH_OWNER {
+    let mut has_owner = version == MEMBER_VERSION_WITH_OWNER;
+    if version == CLASSIC_MEMBER_VERSION {
+        let timeout = Duration::from_millis(reader.0.try_get_u64()?);
+        let protocols = (0..reader.0.try_get_u32()?).map(|_| reader.text());
+        member.classic =
+            Some(ClassicSession { timeout, protocols: protocols.collect::<Result<_, _>>()? });
+        has_owner = reader.0.try_get_u8()? != 0;
+    }
+    if has_owner {
         member.owner = Some(reader.text()?);
     }
     reader.end(member)

@@ -208,8 +208,9 @@ fn an_invalid_heartbeat_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_group_changes_its_type_only_while_empty_and_keeps_its_positions() {
+fn until_an_upgrade_is_finished_a_group_changes_its_type_only_while_empty() {
     let mut world = GroupHarness::new(1);
+    world.catalogue.lock().protocol = duramen_model::Feature::MixedGroups.since() - 1;
     let mut a = SimulatedConsumer::new("a");
     let classic = world.stable(reader(&["t"]));
     world.ask(commit(Some(by(&classic)), "t", 5)).unwrap();

@@ -9,10 +9,10 @@ use duramen_model::{Chance, TopicId};
 use std::time::Duration;
 
 /// A simulated consumer that applies new assignments after a delay. Its heartbeats normally omit unchanged state.
-struct SlowConsumer {
-    consumer: SimulatedConsumer,
+pub struct SlowConsumer {
+    pub consumer: SimulatedConsumer,
     /// The assignment that the client has not applied yet.
-    pending_assignment: Option<TopicIdPartitionSet>,
+    pub pending_assignment: Option<TopicIdPartitionSet>,
     /// Whether the next heartbeat carries the client's full state.
     is_full: bool,
     /// Whether the next heartbeat reports the owned partitions.
@@ -22,7 +22,7 @@ struct SlowConsumer {
 }
 
 impl SlowConsumer {
-    fn new(id: u64, instance: Option<String>, rng: &mut Chance) -> Self {
+    pub fn new(id: u64, instance: Option<String>, rng: &mut Chance) -> Self {
         let consumer = SimulatedConsumer::with(&format!("m{id}"), |join| {
             join.instance = instance;
             join.assignor = (rng.below(4) == 0).then(|| "range".into());
@@ -30,7 +30,7 @@ impl SlowConsumer {
         Self { consumer, pending_assignment: None, is_full: true, has_followed: false, late: None }
     }
 
-    fn beat(&mut self, is_lost: bool, world: &mut GroupHarness) {
+    pub fn beat(&mut self, is_lost: bool, world: &mut GroupHarness) {
         let consumer = &mut self.consumer;
         let owned = std::mem::take(&mut self.has_followed).then(|| consumer.owned.clone());
         let heartbeat = if self.is_full {
@@ -56,7 +56,7 @@ impl SlowConsumer {
         }
     }
 
-    fn follow(&mut self) {
+    pub fn follow(&mut self) {
         if let Some(told) = self.pending_assignment.take() {
             self.consumer.owned = told;
             self.has_followed = true;

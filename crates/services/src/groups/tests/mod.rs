@@ -3,6 +3,7 @@ mod consumer_world;
 mod consumers;
 mod consumers_random;
 mod members;
+mod mixed;
 mod pending;
 mod permission;
 mod random;

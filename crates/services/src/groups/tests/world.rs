@@ -10,7 +10,8 @@ use crate::state_machine::{
 };
 use bytes::Bytes;
 use duramen_api::groups::*;
-use duramen_model::{Timestamp, TopicId, TopicName};
+use duramen_metadata::cluster::PROTOCOL;
+use duramen_model::{Feature, Timestamp, TopicId, TopicName};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,6 +35,7 @@ pub enum CoordinatorCrashPlan {
 pub struct FakeTopicLookup {
     numbers: BTreeMap<TopicName, TopicId>,
     newest: u32,
+    pub protocol: u32,
     /// The partition counts. Topics that are not listed here have four partitions.
     pub partitions: BTreeMap<TopicId, u32>,
 }
@@ -56,6 +58,10 @@ impl FakeTopicLookup {
 }
 
 impl TopicLookup for Mutex<FakeTopicLookup> {
+    fn supports(&self, feature: Feature) -> bool {
+        feature.since() <= self.lock().protocol
+    }
+
     fn find(&self, name: &TopicName) -> TopicIds {
         let FakeTopicLookup { numbers, newest, .. } = &*self.lock();
         TopicIds { current: numbers.get(name).copied(), newest: TopicId(*newest) }
@@ -102,7 +108,7 @@ pub fn seconds(seconds: u64) -> Duration {
 impl GroupHarness {
     pub fn new(seed: u64) -> Self {
         let (numbers, partitions) = Default::default();
-        let mut catalogue = FakeTopicLookup { numbers, partitions, newest: 0 };
+        let mut catalogue = FakeTopicLookup { numbers, partitions, newest: 0, protocol: PROTOCOL };
         catalogue.create("t");
         catalogue.create("u");
         let catalogue = Arc::new(Mutex::new(catalogue));
