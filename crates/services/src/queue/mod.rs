@@ -279,7 +279,7 @@ impl QueueShard {
         queues.iter().for_each(|queue| self.deliver_to_waiters(queue, now, step));
     }
 
-    fn queues(&self, now: i64) -> Vec<QueueStatus> {
+    fn queues(&mut self, now: i64) -> Vec<QueueStatus> {
         let micros = |time: i64| Duration::from_micros(u64::try_from(time).unwrap_or_default());
         let next_in = self.messages.next_expiry_by_queue();
         let mut queues: Vec<QueueStatus> = self
@@ -296,10 +296,14 @@ impl QueueShard {
                         .waiting_parameters(name)
                         .map(|(_, workers)| workers)
                         .sum::<usize>(),
-                ready_for: self.messages.ready_since(name).map(|at| micros(now - at)),
+                ready_for: None,
                 next_in: next_in.get(name).map(|at| micros(at - now)),
             })
             .collect();
+        for status in &mut queues {
+            status.ready_for =
+                self.messages.ready_since(&status.queue, now).map(|at| micros(now - at));
+        }
         queues.sort_unstable_by(|a, b| a.queue.cmp(&b.queue));
         queues
     }

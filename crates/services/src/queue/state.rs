@@ -468,11 +468,14 @@ impl QueueShardMessages {
     }
 
     /// Returns the time since which a queue's next message has been ready.
-    pub fn ready_since(&self, queue: &str) -> Option<i64> {
+    pub fn ready_since(&mut self, queue: &str, now: i64) -> Option<i64> {
         let queue = &self.queues[*self.by_name.get(queue)? as usize];
-        let next = |lane: u32| {
-            let Reverse(next) = self.lanes[lane as usize].ready.peek()?;
-            self.messages.get(next.at as usize).map(|message| message.at)
+        let next = |number: u32| {
+            // A follower never pops its heaps, so they can begin with the entries of messages that have gone.
+            let lane = &mut self.lanes[number as usize];
+            let next = lane.pop(number, &self.messages, now)?;
+            lane.ready.push(Reverse(next));
+            Some(self.messages[next.at as usize].at)
         };
         queue.round_robin.iter().take(SCANNED_MAX).filter_map(next).min()
     }

@@ -244,6 +244,20 @@ fn a_clock_that_was_ahead_delays_no_returned_message() {
 }
 
 #[test]
+fn a_new_leader_reports_the_age_of_the_next_message_and_not_of_a_returned_one() {
+    let mut world = QueueShardHarness::new();
+    let first = world.add(message("q", "returned"));
+    world.pass(seconds(1));
+    world.add(message("q", "waits"));
+    world.pass(seconds(60));
+    world.lease("q", 1);
+    assert!(world.settle(first, LeasedMessageAction::Return(Duration::ZERO)));
+    world.pass(seconds(5));
+    world.change_leader();
+    assert_eq!(world.status("q").unwrap().ready_for, Some(seconds(65)));
+}
+
+#[test]
 fn a_peek_shows_what_is_delivered_next_and_takes_no_turn() {
     let mut world = QueueShardHarness::new();
     let of = |key: &'static str| NewMessage { fairness_key: key.into(), ..message("q", key) };
