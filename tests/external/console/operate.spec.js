@@ -92,7 +92,11 @@ test("set and delete quotas", async ({ page, nodes }) => {
   await press("Save");
   await sees("Set the quota of carol for the client id poll");
   expect(stored()[1]).toEqual(["carol", false, null, null, "poll", 20]);
-  await choose("carol poll", "Delete quota");
+  await expect(page.getByRole("row", { name: "client id poll" })).toContainText(/1\sKiB\/s from the user/);
+  nodes.run("quota set --default --client-id * --write-bytes 2KiB");
+  await expect(page.getByRole("row", { name: "bob" })).toContainText(/2\sKiB\/s by default, for each client id/);
+  nodes.run("quota delete --default --client-id *");
+  await choose("carol client id poll", "Delete quota");
   await press("Delete");
   await sees("Deleted the quota of carol for the client id poll");
   expect(stored()).toEqual([["carol", false, null, 1024, "", null]]);
@@ -117,7 +121,7 @@ test("Clients names the heaviest writer and sender of requests", async ({ page, 
       expect(await first.innerText({ timeout: 1000 })).toMatch(expected);
     }).toPass();
   await page.goto(`${nodes.urls[0]}#/clients`);
-  await untilFirstIs(/<b>import.*KiB\/s.*log/s);
+  await untilFirstIs(/<b>import.*log.*iB\/s/s);
   await look(page, "clients");
   await page.getByLabel("Sort by").selectOption("requests");
   await untilFirstIs(/poll/);

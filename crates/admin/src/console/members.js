@@ -86,10 +86,16 @@ export function allUsage(cluster) {
   return askEach(cluster, nodes, "The throughput of", (node) => call("Observe/Usage", {}, { node }));
 }
 
-/** Returns the clients of all nodes, by node id. @param {MetadataResponse} cluster */
-export function allClients(cluster) {
-  const nodes = cluster.nodes.map(({ id }) => id);
-  return askEach(cluster, nodes, "The clients of", (node) => call("Observe/ListClients", {}, { node }));
+/**
+ * Returns the clients of all nodes, by node id. Fails only if this node's own clients cannot be read.
+ * @param {MetadataResponse} cluster
+ */
+export async function allClients(cluster) {
+  const own = await call("Observe/ListClients");
+  const others = cluster.nodes.map(({ id }) => id).filter((id) => id !== cluster.node);
+  const ask = (/** @type {number} */ node) => call("Observe/ListClients", {}, { node });
+  const { responses, missing } = await askEach(cluster, others, "The clients of", ask);
+  return { responses: responses.set(cluster.node, own), missing };
 }
 
 /** The counters of each member at the last poll. @type {Map<number, UsageResponse>} */

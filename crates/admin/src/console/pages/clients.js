@@ -24,6 +24,7 @@ import {
 } from "../widgets.js";
 
 const ROWS = 50;
+const SOFTWARE_CHARS = 24;
 
 /** @param {{write_bytes: number, read_bytes: number}} traffic */
 const bytesOf = (traffic) => traffic.write_bytes + traffic.read_bytes;
@@ -71,6 +72,9 @@ function added(parts) {
 /** @param {ClientTraffic} client */
 const topicNames = ({ topics }) => topics.map(({ name }) => name);
 
+/** A browser's name alone is wider than the table. @param {string} software */
+const shortened = (software) => (software.length > SOFTWARE_CHARS ? `${software.slice(0, SOFTWARE_CHARS)}…` : software);
+
 /** @type {Page} */
 export const clients = () => async () => {
   const { responses, missing } = await allClients(await call("Log/Metadata", { nodes_only: true }));
@@ -87,17 +91,21 @@ export const clients = () => async () => {
       "Clients",
       rows,
       {
-        User: ({ user }) => (user ? prose(user) : muted("anonymous")),
-        "Client id": ({ client_id }) => prose(client_id || "–"),
-        Address: ({ address }) => address,
+        Client: ({ user, client_id }) => [
+          prose(client_id || "no client id"),
+          prose(muted(user ? `user ${user}` : "anonymous")),
+        ],
+        From: ({ address, protocol, software }) => [
+          `${address}, ${protocol}`,
+          h("div.muted", { title: software }, shortened(software)),
+        ],
+        "Busiest topics": (client) => prose(topicNames(client).join(", ") || "–"),
         "#Write": ({ write_bytes }) => perSecond(bytes)(write_bytes),
         "#Read": ({ read_bytes }) => perSecond(bytes)(read_bytes),
         "#Requests": ({ requests }) => perSecond(count)(requests),
         "#Errors": ({ errors }) => perSecond(count)(errors),
         "#Throttled": ({ throttled }) => perSecond(count)(throttled),
         "#Connections": ({ connections }) => count(connections),
-        "Busiest topics": (client) => prose(topicNames(client).join(", ") || "–"),
-        Software: ({ protocol, software }) => prose(h("span", {}, `${protocol} `, muted(software))),
       },
       { key: keyOf, none: empty("No client is connected to the nodes that responded.") },
     );

@@ -30,7 +30,7 @@ function positions(group) {
   });
   const note =
     "End stops at an open transaction. Lag leaves out the records that were deleted before the group read them. " +
- "A partition without a committed offset is listed only while a member has it.";
+    "A partition without a committed offset is listed only while a member has it.";
   return card("Committed offsets", list, pager, footnote(note));
 }
 

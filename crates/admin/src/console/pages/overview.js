@@ -132,7 +132,9 @@ async function load(nodeMetrics) {
       "div.card.figures",
       {},
       facts({
-        Nodes: status ? link(nodesUp(status), "cluster") : [count(cluster.nodes.length), " ", h("small", {}, muted("(state unknown)"))],
+        Nodes: status
+          ? link(nodesUp(status), "cluster")
+          : [count(cluster.nodes.length), " ", h("small", {}, muted("(state unknown)"))],
         [isPartial ? "Your topics" : "Topics"]: link(count(topics.length), "topics"),
         [isPartial ? "Their partitions" : "Partitions"]: count(topics.flatMap(({ partitions }) => partitions).length),
         "Stored here": bytes(now?.duramen_log_size_bytes),

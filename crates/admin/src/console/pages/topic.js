@@ -82,7 +82,9 @@ function partitions(cluster, topic, found, status) {
     if (presence && presence !== "alive") return badge(`${nodeName(cluster, id)}: away`, "warn");
     const problem = status && replicaProblem(status, id, `${topic.name}/${partition}`);
     if (problem) return badge(`${nodeName(cluster, id)}: ${problem.cause}`, "warn");
-    const lag = state?.replicas.find(({ node }) => node === id)?.lag;
+    const { lag, matched, active } = state?.replicas.find(({ node }) => node === id) ?? {};
+    // A leader that has not heard from a follower since its election counts the whole log as missing there.
+    if (lag && !(matched && active)) return badge(`${nodeName(cluster, id)}: not reached`, "warn");
     return badge(
       nodeName(cluster, id) + (lag ? `: ${count(lag)} Raft ${lag === 1 ? "entry" : "entries"} behind` : ""),
       lag ? "warn" : "",

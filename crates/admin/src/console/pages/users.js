@@ -131,6 +131,21 @@ const actions = (quota, isKnown) =>
       button("Delete quota", () => deleteQuota(quota), DANGER),
   );
 
+/**
+ * Returns the owners of the quotas that can apply to a row's clients, in the order of their precedence.
+ * @type {(row: Partial<UserQuota>) => Partial<UserQuota>[]}
+ */
+function candidates({ user, client_id }) {
+  const users = [...(user ? [{ user }] : []), { is_default: true }, {}];
+  return users.flatMap((owner) => [client_id || "*", "*", ""].map((id) => ({ ...owner, client_id: id })));
+}
+
+/** Says which other quota a row's rate comes from. @param {Partial<UserQuota>} quota */
+function originOf({ user, is_default, client_id }) {
+  const whose = is_default ? "by default" : user ? "from the user" : "shared";
+  return client_id === "*" ? `${whose}, for each client id` : client_id ? `${whose}, for this client id` : whose;
+}
+
 /** @type {Page} */
 export const users = () => async () => {
   /** @type {unknown[]} */
@@ -152,14 +167,20 @@ export const users = () => async () => {
     .sort()
     .map((user) => byName.get(user) ?? { user, is_default: !user });
   all.push(...quotas.filter(({ client_id }) => client_id));
+  // A user's client ids follow that user, and the shared quotas come last.
+  const rank = (/** @type {Partial<UserQuota>} */ { user, is_default }) => (is_default ? "0" : user ? `1${user}` : "2");
+  all.sort((a, b) => Number(rank(a) > rank(b)) - Number(rank(a) < rank(b)));
+  const byTitle = new Map(quotas.map((quota) => [titleOf(quota), quota]));
   /** @param {"write_bytes_per_second" | "read_bytes_per_second" | "requests_per_second"} flow */
   const rate =
     (flow, show = perSecond(bytes)) =>
-    (/** @type {Partial<UserQuota>} */ quota) => {
-      const [own, common] = [quota[flow], all[0][flow]];
-      if (own) return show(own);
-      if (quota.client_id) return muted("none of its own");
-      return muted(common ? `${show(common)} by default` : "no limit");
+    (/** @type {Partial<UserQuota>} */ row) => {
+      const source = candidates(row)
+        .map((owner) => byTitle.get(titleOf(owner)))
+        .find((quota) => quota?.[flow]);
+      if (!source) return muted("no limit");
+      if (titleOf(source) === titleOf(row)) return show(source[flow]);
+      return prose(muted(`${show(source[flow])} ${originOf(source)}`));
     };
   const hasClientIds = quotas.some(({ client_id }) => client_id);
   return () => {
@@ -171,11 +192,10 @@ export const users = () => async () => {
       "Users",
       rows,
       {
-        User: ({ user, is_default }) =>
+        User: ({ user, is_default, client_id }) => [
           user ? prose(user) : badge(is_default ? "default for all users" : "shared by all users", "accent"),
-        ...(hasClientIds && {
-          "Client id": ({ client_id }) => prose(client_id === "*" ? muted("each") : client_id || "–"),
-        }),
+          !!client_id && prose(muted(client_id === "*" ? "each client id" : `client id ${client_id}`)),
+        ],
         ...(listed && { Password: ({ user = "" }) => prose(muted(mechanisms.get(user) ?? "–")) }),
         ...(limited && {
           "#Write": rate("write_bytes_per_second"),
@@ -201,7 +221,7 @@ export const users = () => async () => {
         pager,
         hasClientIds &&
           footnote(
-            "A quota with a user and a client id replaces that of the user. Among the others, a user's own comes first, then the default, then a shared one.",
+            "A row shows the rates that apply to its clients, unless their client id has a row too. Each rate comes from the first quota that has it: the user's, then the default, then a shared one.",
           ),
       ),
       listed?.users.length === 0 && card("", empty("No user has a password yet.", "duramen user add NAME")),
