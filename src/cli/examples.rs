@@ -143,6 +143,7 @@ const EXAMPLES: &[(&str, &str)] = &[
   duramen group list                                    lag, its age, and each group's status
   duramen group describe billing                        members, committed offsets and lag
   duramen group reset billing --topic orders --to start
+  duramen group reset billing --undo
   duramen group reset billing --to -100 --dry-run       a hundred records back, in each partition
   duramen group delete billing",
     ),

@@ -170,6 +170,33 @@ fn a_group_continues_where_it_stopped_and_its_positions_can_be_set() {
 }
 
 #[test]
+fn a_reset_from_a_file_is_undone_and_audited() {
+    let world = World::new("2");
+    world.produce("0", "a\nb\nc\nd\n");
+    let reset = |more: &[&'static str]| [&["group", "reset", "billing"], more].concat();
+    let offsets = |output: String| {
+        let shown: Value = serde_json::from_str(&output).unwrap();
+        let positions = shown["positions"].as_array().unwrap().iter();
+        positions.map(|it| format!("{}>{}", it["before"], it["after"])).collect::<Vec<_>>()
+    };
+    assert!(world.fails(64, &reset(&["--undo"])).contains("no such group"));
+    world.ok(&reset(&["--topic", "orders:0", "--to", "3"]));
+    let from = |text| world.run(&reset(&["--from-file", "-"]), text);
+    assert!(text(&from("orders,0,1\norders;1").stderr).contains("-:2: expected the three"));
+    let done = from("Topic;Partition;Offset\r\norders;0;1\r\norders;1;99\r\n");
+    assert_eq!(offsets(text(&done.stdout)), ["3>1", "null>0"]);
+    for flags in [&["--undo", "--dry-run"][..], &["--undo"]] {
+        assert_eq!(offsets(world.ok(&reset(flags))), ["1>3", "0>null"]);
+    }
+    assert_eq!(offsets(world.ok(&reset(&["--undo"]))), ["3>1", "null>0"]);
+    until("both values are audited", || {
+        let audit =
+            std::fs::read_to_string(world.directory.path().join("node/audit/current.jsonl"));
+        audit.is_ok_and(|lines| lines.contains("orders/0 from 1 to 3, orders/1 from 0 to none"))
+    });
+}
+
+#[test]
 fn partitions_without_a_position_count_and_have_an_age_whichever_node_leads_them() {
     let cluster = Cluster::start(3);
     cluster.create_topic("orders", 3, 1);

@@ -78,8 +78,11 @@ impl Groups {
         group: &str,
         offsets: Vec<pb::PartitionPosition>,
     ) -> Result<(), ClientError> {
-        let request =
-            pb::CommitPositionsRequest { group: group.into(), positions: offsets, share: false };
+        let request = pb::CommitPositionsRequest {
+            group: group.into(),
+            positions: offsets,
+            ..Default::default()
+        };
         self.commit_positions(request).await.map(drop)
     }
 

@@ -79,6 +79,8 @@ pub enum Feature {
     ClientQuotas,
     /// Groups with members of both the classic protocol and KIP-848.
     MixedGroups,
+    /// A record of each group's offsets before its last reset.
+    ResetUndo,
 }
 
 impl Feature {
@@ -114,7 +116,8 @@ impl Feature {
             | Self::InternalReserve
             | Self::PrefixLimits
             | Self::ClientQuotas
-            | Self::MixedGroups => 18,
+            | Self::MixedGroups
+            | Self::ResetUndo => 18,
         }
     }
 

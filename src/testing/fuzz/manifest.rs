@@ -1,6 +1,7 @@
-//! Fuzzes the reading of the files of `duramen apply`.
+//! Fuzzes the reading of the files of `duramen apply` and `duramen group reset`.
 
 use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_commands::group::read_offsets;
 use duramen_commands::manifest::{ManifestFile, ManifestReader, Secrets};
 
 struct AnySecret;
@@ -23,6 +24,7 @@ fn read(text: &str) -> Result<pb::PlanRequest, Vec<String>> {
 
 pub(super) fn run(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
+    assert!(read_offsets(text).map_or(0, |offsets| offsets.len()) <= text.len() / 5);
     let result = read(text);
     assert_eq!(result, read(text), "results differ for the same file");
     let mut manifest = match result {

@@ -3,12 +3,12 @@
 
 use duramen_api::groups::consumer;
 use duramen_model::Payload;
-use duramen_services::groups::{reencode_member, reencode_share};
+use duramen_services::groups::{reencode_member, reencode_reset, reencode_share};
 use duramen_services::transactions::reencode;
 
 /// Checks that once a record has been decoded and re-encoded, a second round trip leaves its bytes unchanged.
 pub(super) fn run(bytes: &[u8]) {
-    for reencode in [reencode, reencode_member, reencode_share] {
+    for reencode in [reencode, reencode_member, reencode_reset, reencode_share] {
         if let Some(written) = reencode(bytes) {
             assert_eq!(reencode(&written), Some(written));
         }

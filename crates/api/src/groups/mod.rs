@@ -226,10 +226,15 @@ pub enum GroupRequest {
     Heartbeat(GroupMemberIdentity),
     /// Removes members. Returns [`GroupResponse::Left`].
     Leave(Vec<LeavingMember>),
-    /// Commits offsets. Returns [`GroupResponse::Done`].
+    /// Commits offsets. Returns [`GroupResponse::Done`], or [`GroupResponse::Reset`] if it looks like a tool's reset.
     Commit(CommitGroupOffsetsRequest),
-    /// Like `Commit`, but from an operator, so the change does not count as consumption.
+    /// Like `Commit`, but from an operator, so the change does not count as consumption. Returns [`GroupResponse::Reset`].
     Reset(CommitGroupOffsetsRequest),
+    /// Returns to the offsets before the last reset. Returns [`GroupResponse::Reset`].
+    UndoReset {
+        /// Only reports what would change.
+        is_trial: bool,
+    },
     /// Reads the committed offsets of these partitions, or all of the group's offsets for `None`. Returns
     /// [`GroupResponse::Positions`].
     Fetch(Option<Vec<TopicPartition>>),
@@ -374,7 +379,17 @@ pub enum GroupResponse {
     /// The topics whose committed offsets were kept because members still read them. The other requested offsets were
     /// deleted.
     Kept(BTreeSet<TopicName>),
+    /// The committed offsets that a reset has changed.
+    Reset(Vec<OffsetChange>),
     Done,
+}
+
+/// A partition's committed offset before and after a reset. `None` stands for no offset.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OffsetChange {
+    pub at: TopicPartition,
+    pub before: Option<i64>,
+    pub after: Option<i64>,
 }
 
 /// The response to a successful join.

@@ -9,11 +9,38 @@ use duramen_api::groups::assigned::{
 };
 use duramen_api::groups::{
     CallerPermissions, DescribedGroup, GroupClientPermissions, GroupError, GroupsApi, ListedGroup,
+    OffsetChange,
 };
 use duramen_metadata::access::{Action, Denied, Named};
 use duramen_model::TopicName;
 use duramen_net::authenticator::CallerAuthorizer;
+use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// The number of partitions whose offsets the audit entry of a reset lists.
+const AUDITED_OFFSETS_MAX: usize = 1_000;
+
+/// Writes the audit entry of a reset. Its outcome has each offset before and after.
+pub fn audit_reset<'t>(
+    auth: &CallerAuthorizer,
+    group: &str,
+    topics: impl IntoIterator<Item = &'t str>,
+    outcome: Result<&[OffsetChange], String>,
+) {
+    let show = |offset: Option<i64>| offset.map_or("none".into(), |offset| offset.to_string());
+    let outcome = outcome.map(|changes| {
+        let listed =
+            changes.iter().take(AUDITED_OFFSETS_MAX).map(|OffsetChange { at, before, after }| {
+                format!("{}/{} from {} to {}", at.topic, at.partition, show(*before), show(*after))
+            });
+        let more = changes.len().saturating_sub(AUDITED_OFFSETS_MAX);
+        let parts = ["done".into()].into_iter().chain(listed);
+        parts.chain((more > 0).then(|| format!("and {more} more"))).collect::<Vec<_>>().join(", ")
+    });
+    let topics = Vec::from_iter(BTreeSet::from_iter(topics)).join(", ");
+    let what = format!("set positions of the group {group:?} in {topics}");
+    auth.audit_client_change(what, outcome.unwrap_or_else(|error| error));
+}
 
 /// Returns the permissions to pass to the coordinator with each of this client's requests.
 pub fn caller_permissions(auth: &CallerAuthorizer) -> CallerPermissions {

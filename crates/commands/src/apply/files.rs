@@ -1,18 +1,12 @@
 //! Finds and reads the files of `duramen apply`, and the passwords that they refer to.
 
 use crate::manifest::{ManifestReader, Secrets, problems_failure};
-use crate::support::{password, path};
+use crate::support::{password, path, text_file};
 use crate::{Failure, FailureClass};
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_model::text_of;
 use std::collections::BTreeSet;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use walkdir::{DirEntry, WalkDir};
-
-/// The maximum size of one file.
-const FILE_BYTES_MAX: u64 = 32 << 20;
-const STANDARD_INPUT: &str = "-";
 
 /// Reads the given files and directories as one manifest.
 pub(super) fn read(paths: &[PathBuf]) -> Result<pb::PlanRequest, Failure> {
@@ -24,13 +18,13 @@ pub(super) fn read(paths: &[PathBuf]) -> Result<pb::PlanRequest, Failure> {
             if !seen.insert(file.canonicalize().unwrap_or_else(|_| file.clone())) {
                 continue;
             }
-            let name = if file == Path::new(STANDARD_INPUT) {
+            let name = if file == Path::new(text_file::STANDARD_INPUT) {
                 "(stdin)".into()
             } else {
                 file.display().to_string()
             };
-            let text =
-                text(&file).map_err(|error| Failure::io(format!("cannot read {name}"), &error))?;
+            let text = text_file::read(&file)
+                .map_err(|error| Failure::io(format!("cannot read {name}"), &error))?;
             reader.read(&name, &text, &Surroundings(file.parent().unwrap_or(Path::new(""))));
         }
     }
@@ -67,21 +61,6 @@ fn files_in(path: &Path) -> Result<Vec<PathBuf>, Failure> {
             .advice("`duramen export` prints a manifest to begin with"));
     }
     Ok(files)
-}
-
-#[allow(clippy::disallowed_methods, reason = "reads the user's manifest")]
-fn text(file: &Path) -> std::io::Result<String> {
-    let source: Box<dyn Read> = if file == Path::new(STANDARD_INPUT) {
-        Box::new(std::io::stdin())
-    } else {
-        Box::new(std::fs::File::open(file)?)
-    };
-    let mut bytes = Vec::new();
-    if source.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {
-        let message = format!("a manifest has at most {} MiB", FILE_BYTES_MAX >> 20);
-        return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, message));
-    }
-    text_of(bytes)
 }
 
 /// The process's environment, and the directory of a manifest, to which its paths are relative.

@@ -22,5 +22,6 @@ pub mod secure;
 pub mod shape;
 pub mod stdout;
 pub mod table;
+pub(crate) mod text_file;
 pub mod time;
 pub mod wrong_port;

@@ -135,10 +135,15 @@ fn accessed_resources(
             )),
             pb::FetchRequest { topic, .. } => Ok((None, [topic].into())),
         },
-        COMMIT => {
-            let pb::CommitPositionsRequest { group, positions, .. } = only_message(body)?;
-            Ok((Some(group), positions.into_iter().map(|commit| commit.topic).collect()))
-        }
+        COMMIT => match only_message(body)? {
+            // A relayed request may be sent twice, and a second undo reverts the first.
+            pb::CommitPositionsRequest { undo: true, .. } => Err(Refusal::invalid(
+                "an undo is not relayed: send the request to the group's coordinator",
+            )),
+            pb::CommitPositionsRequest { group, positions, .. } => {
+                Ok((Some(group), positions.into_iter().map(|commit| commit.topic).collect()))
+            }
+        },
         _ => Ok((None, BTreeSet::new())),
     }
 }

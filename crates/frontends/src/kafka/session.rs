@@ -317,6 +317,11 @@ impl GroupClientConnection for KafkaSession {
         self.close_after_response = self.app.topics.is_isolated() || self.is_left_behind();
     }
 
+    fn audit_reset(&self, group: &str, changes: &[duramen_api::groups::OffsetChange]) {
+        let topics = changes.iter().map(|change| change.at.topic.as_str());
+        duramen_cluster::groups::audit_reset(&self.auth, group, topics, Ok(changes));
+    }
+
     fn caller_permissions(&self) -> CallerPermissions {
         caller_permissions(&self.auth)
     }

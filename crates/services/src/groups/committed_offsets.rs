@@ -207,5 +207,8 @@ impl ConsumerGroupWithOffsets {
         if self.record.take().is_some() {
             step.change(stored::group_key(&self.id), None);
         }
+        if self.last_reset.take().is_some() {
+            step.change(stored::reset_key(&self.id), None);
+        }
     }
 }

@@ -45,6 +45,8 @@ pub(super) struct ConsumerGroupWithOffsets {
     /// coordinator.
     pub member_records: BTreeMap<String, Bytes>,
     pub offsets: BTreeMap<TopicPartition, CommittedOffsetEntry>,
+    /// The stored record of the offsets before the last reset.
+    pub last_reset: Option<Bytes>,
     /// The catalogue version that the committed offsets were last checked against, and whether the controller had
     /// confirmed that the catalogue was current.
     pub reconciled: Option<(TopicMetadataVersion, bool)>,
@@ -107,6 +109,7 @@ impl ConsumerGroupWithOffsets {
         *self = Self {
             id: Arc::clone(&self.id),
             record: self.record.take(),
+            last_reset: self.last_reset.take(),
             offsets: std::mem::take(&mut self.offsets),
             phase: if stored.members.is_empty() {
                 RebalancePhase::Empty
@@ -146,6 +149,7 @@ impl ConsumerGroupWithOffsets {
     /// Returns whether the group has no state, so that it need not be kept.
     pub fn has_no_state(&self) -> bool {
         self.record.is_none()
+            && self.last_reset.is_none()
             && self.offsets.is_empty()
             && self.members.is_empty()
             && self.member_records.is_empty()

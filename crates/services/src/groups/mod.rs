@@ -20,6 +20,7 @@ mod committed_offsets;
 mod consumer;
 mod group;
 mod join;
+mod last_reset;
 mod member;
 mod names;
 mod pending;
@@ -36,6 +37,7 @@ mod tests;
 mod topics;
 
 pub use consumer::{AssignableTopic, ClusterTopicsSnapshot, compile_pattern, reencode_member};
+pub use last_reset::reencode_reset;
 pub use restored::{CorrectedGroupRecord, correction};
 pub use restoring::{StoredGroupOffset, partition_of_group};
 pub use share::{reencode_share, stored_share_settings};
@@ -234,7 +236,8 @@ impl GroupCoordinatorState {
             let response = self.handle_classic_for_share(id, request, by.as_deref(), step);
             return step.respond(ticket, response);
         }
-        let superseded: BTreeSet<TopicPartition> = match &request {
+        let is_trial = request == GroupRequest::UndoReset { is_trial: true };
+        let mut superseded: BTreeSet<TopicPartition> = match &request {
             GroupRequest::Commit(commit) | GroupRequest::Reset(commit) if self.pending.has(id) => {
                 commit.offsets.iter().map(|(at, _)| at.clone()).collect()
             }
@@ -267,6 +270,9 @@ impl GroupCoordinatorState {
                 }
             }
         };
+        if !is_trial && let Ok(Some(GroupResponse::Reset(changes))) = &response {
+            superseded.extend(changes.iter().map(|change| change.at.clone()));
+        }
         if response.is_ok() && !superseded.is_empty() {
             self.pending.remove_offsets(id, |at, _| superseded.contains(at), step);
         }
@@ -339,9 +345,16 @@ fn dispatch_group_request(
         GroupRequest::Sync(sync) => return group.sync(ticket, sync, step),
         GroupRequest::Heartbeat(by) => group.heartbeat(&by, step),
         GroupRequest::Leave(members) => Ok(group.remove_members(members, step)),
+        GroupRequest::Commit(commit) if group.looks_like_reset(&commit) => {
+            group.reset(commit, step)
+        }
         GroupRequest::Commit(commit) => group.commit(commit, step),
         GroupRequest::Reset(commit) => {
-            group.commit(commit, step).inspect(|_| group.resets = group.resets.wrapping_add(1))
+            group.reset(commit, step).inspect(|_| group.resets = group.resets.wrapping_add(1))
+        }
+        GroupRequest::UndoReset { is_trial } => {
+            let undone = group.undo_reset(is_trial, by.as_deref(), step);
+            undone.inspect(|_| group.resets = group.resets.wrapping_add((!is_trial).into()))
         }
         GroupRequest::Fetch(partitions) => Ok(group.fetch(partitions)),
         GroupRequest::Describe if group.has_no_state() => Err(GroupError::UnknownGroup),
@@ -374,6 +387,7 @@ impl ServiceStateMachine for GroupCoordinatorState {
         let id = match &read {
             Ok(
                 GroupRecordKey::Group(id)
+                | GroupRecordKey::Reset(id)
                 | GroupRecordKey::Offset(id, _)
                 | GroupRecordKey::Member(id, _),
             ) => id.as_str(),
@@ -384,6 +398,11 @@ impl ServiceStateMachine for GroupCoordinatorState {
             (Ok(GroupRecordKey::Group(_)), _) => {
                 let group = self.groups.entry(id.into()).or_insert_with(group);
                 group.record = value.map(Bytes::copy_from_slice);
+                true
+            }
+            (Ok(GroupRecordKey::Reset(_)), _) => {
+                let group = self.groups.entry(id.into()).or_insert_with(group);
+                group.last_reset = value.map(Bytes::copy_from_slice);
                 true
             }
             (Ok(GroupRecordKey::Offset(_, partition)), Some(value)) => {
@@ -423,6 +442,7 @@ impl ServiceStateMachine for GroupCoordinatorState {
         }
         match stored::read_key(key).ok()? {
             GroupRecordKey::Group(id) => self.groups.get(id.as_str())?.record.clone(),
+            GroupRecordKey::Reset(id) => self.groups.get(id.as_str())?.last_reset.clone(),
             GroupRecordKey::Member(id, member) => {
                 self.groups.get(id.as_str())?.member_record(&member)
             }

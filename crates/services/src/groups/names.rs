@@ -44,7 +44,9 @@ fn name_of(request: &GroupRequest) -> &'static str {
         GroupRequest::Sync(_) => "SyncGroup",
         GroupRequest::Heartbeat(_) => "GroupHeartbeat",
         GroupRequest::Leave(_) => "LeaveGroup",
-        GroupRequest::Commit(_) | GroupRequest::Reset(_) => "CommitPositions",
+        GroupRequest::Commit(_) | GroupRequest::Reset(_) | GroupRequest::UndoReset { .. } => {
+            "CommitPositions"
+        }
         GroupRequest::Fetch(_) => "FetchPositions",
         GroupRequest::Describe => "DescribeGroup",
         GroupRequest::Delete => "DeleteGroup",

@@ -30,6 +30,8 @@ impl ConsumerGroupWithOffsets {
         self.consumers.iter().try_for_each(|consumers| consumers.authorize(request, client))?;
         match request {
             GroupRequest::Describe | GroupRequest::Fetch(_) => {}
+            // The undo itself checks the topics, which only its record names.
+            GroupRequest::UndoReset { .. } => client.check_consume(None)?,
             GroupRequest::Join(join) => {
                 let owner = authorize_join(join, client)?;
                 self.check_members(self.members.values(), client)?;

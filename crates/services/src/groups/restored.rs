@@ -32,8 +32,11 @@ pub fn correction(
     end_of: EndOffsetLookup<'_>,
     now: Timestamp,
 ) -> Option<CorrectedGroupRecord> {
-    // Drop pending offsets, because their transaction's marker will never arrive.
-    if key.first() == Some(&pending::KIND) {
+    // Drop pending offsets, because their transaction's marker will never arrive. Drop the offsets before a reset too,
+    // which may lie beyond the restored records.
+    if key.first() == Some(&pending::KIND)
+        || matches!(stored::read_key(key), Ok(GroupRecordKey::Reset(_)))
+    {
         return Some(CorrectedGroupRecord { value: None, lowered: None });
     }
     if let Some((value, ahead)) = share::correct_restored_record(key, value, end_of) {

@@ -17,6 +17,7 @@ use std::time::Duration;
 const GROUP: u8 = 1;
 const OFFSET: u8 = 2;
 const MEMBER: u8 = 4;
+const RESET: u8 = 9;
 /// The format version of group records, and of committed-offset records without a topic id.
 const VERSION: u8 = 1;
 /// The format version of committed-offset records that include a topic id.
@@ -49,10 +50,16 @@ pub(super) enum GroupRecordKey {
     Offset(String, TopicPartition),
     /// A member of a KIP-848 consumer group. The fields are the group's name and the member's id.
     Member(String, String),
+    /// A group's offsets before its last reset.
+    Reset(String),
 }
 
 pub(super) fn group_key(group: &str) -> Bytes {
     [&[GROUP], group.as_bytes()].concat().into()
+}
+
+pub(super) fn reset_key(group: &str) -> Bytes {
+    [&[RESET], group.as_bytes()].concat().into()
 }
 
 pub(super) fn offset_key(group: &str, at: &TopicPartition) -> Bytes {
@@ -71,6 +78,7 @@ pub(super) fn read_key(key: &[u8]) -> Result<GroupRecordKey, UnreadableGroupReco
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec());
     match key {
         [GROUP, group @ ..] => Ok(GroupRecordKey::Group(text(group)?)),
+        [RESET, group @ ..] => Ok(GroupRecordKey::Reset(text(group)?)),
         [OFFSET, length, rest @ ..] => {
             let (group, rest) =
                 rest.split_at_checked(usize::from(*length)).ok_or(UnreadableGroupRecord)?;

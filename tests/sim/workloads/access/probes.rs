@@ -266,8 +266,11 @@ fn cluster_administration() -> Vec<Probe> {
 fn groups(topic: &'static str) -> Vec<Probe> {
     let reads = || Requirement::topic("consume", topic);
     let offset = pb::PartitionPosition { topic: topic.into(), partition: 0, offset: Some(0) };
-    let commit =
-        pb::CommitPositionsRequest { group: GROUP.into(), positions: vec![offset], share: false };
+    let commit = pb::CommitPositionsRequest {
+        group: GROUP.into(),
+        positions: vec![offset],
+        ..Default::default()
+    };
     let shows_offset = move |response: Bytes| {
         let group = pb::GroupDescription::decode(response).unwrap();
         Some(group.partitions.iter().chain(&group.other_partitions).any(|it| it.topic == topic))

@@ -56,7 +56,7 @@ fn message(path: &str) -> Vec<u8> {
     let topic = String::from(TOPIC);
     if path == "/duramen.v1.Groups/CommitPositions" {
         let positions = vec![pb::PartitionPosition { topic, partition: 0, offset: Some(0) }];
-        pb::CommitPositionsRequest { group: "stranger".into(), positions, share: false }
+        pb::CommitPositionsRequest { group: "stranger".into(), positions, ..Default::default() }
             .encode_to_vec()
     } else if path.starts_with("/duramen.v1.Log/") || path.ends_with("Topic") {
         // The topic is the first field of all these messages.

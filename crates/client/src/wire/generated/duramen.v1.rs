@@ -5808,6 +5808,12 @@ pub struct CommitPositionsRequest {
     /// Creates a share group if the group does not exist, and fails if it is a consumer group.
     #[prost(bool, tag = "3")]
     pub share: bool,
+    /// Returns a consumer group to its offsets before the last reset. `positions` and `share` must then be unset.
+    #[prost(bool, tag = "4")]
+    pub undo: bool,
+    /// With `undo`, only reports what would change.
+    #[prost(bool, tag = "5")]
+    pub dry_run: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PartitionPosition {
@@ -5819,11 +5825,26 @@ pub struct PartitionPosition {
     #[prost(uint64, optional, tag = "3")]
     pub offset: ::core::option::Option<u64>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CommitPositionsResponse {
     /// Repeats the request's `share`.
     #[prost(bool, tag = "1")]
     pub share: bool,
+    /// The committed offsets of a consumer group that have changed.
+    #[prost(message, repeated, tag = "2")]
+    pub changes: ::prost::alloc::vec::Vec<PositionChange>,
+}
+/// An unset offset means that the group has none in the partition.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PositionChange {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    #[prost(int64, optional, tag = "3")]
+    pub before: ::core::option::Option<i64>,
+    #[prost(int64, optional, tag = "4")]
+    pub after: ::core::option::Option<i64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteGroupRequest {

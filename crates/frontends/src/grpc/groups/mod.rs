@@ -4,15 +4,15 @@
 mod lag_report;
 mod member;
 mod range;
+mod reset;
 mod share;
 
 use super::{ConnectedClient, GrpcResponseStream, GrpcResult, deadline};
-use duramen_api::confirm::catch_up_if_unknown;
 use duramen_api::end_offsets::EndOffsetsApi;
 use duramen_api::groups::assigned::GroupType;
 use duramen_api::groups::{
-    CommitGroupOffsetsRequest, CommittedOffset, DescribedGroup, DescribedMember, GroupError,
-    GroupRequest, GroupResponse, GroupsApi, ListedGroup, TopicPartition,
+    DescribedGroup, DescribedMember, GroupError, GroupRequest, GroupResponse, GroupsApi,
+    ListedGroup,
 };
 use duramen_api::lag::{self, GroupPartitionProgress, LagHistoryApi, OffsetTimestampCache};
 use duramen_api::partition::LeaderHint;
@@ -22,13 +22,13 @@ use duramen_cluster::groups::{caller_permissions, describe, visible};
 use duramen_cluster::peers::router::concurrently;
 use duramen_cluster::refusal::Refusal;
 use duramen_metadata::access::Action;
-use duramen_model::{NodeId, Term, TopicName};
+use duramen_model::{NodeId, Term};
 use duramen_net::authenticator::CallerAuthorizer;
 use duramen_net::drain::GracefulShutdownSignal;
 use futures_util::StreamExt;
 use lag_report::{GroupLagReport, millis};
 use member::GrpcGroupMember;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -243,22 +243,6 @@ impl GroupsService {
         all.sort_by(|a, b| a.group.cmp(&b.group));
         Ok(all)
     }
-
-    /// Validates an offset to commit, and checks that its partition exists.
-    fn validate_offset(
-        &self,
-        wanted: pb::PartitionPosition,
-    ) -> Result<(TopicPartition, CommittedOffset), Refusal> {
-        let pb::PartitionPosition { topic, partition, offset } = wanted;
-        self.topics.partition(&topic, partition)?;
-        let topic = TopicName::new(&topic).map_err(|error| Refusal::invalid(error.to_string()))?;
-        let offset = offset.and_then(|offset| i64::try_from(offset).ok());
-        let offset = offset.ok_or_else(|| {
-            Refusal::invalid(format!("the commit for {topic}/{partition} has no valid offset"))
-        })?;
-        let committed_offset = CommittedOffset { offset, leader_epoch: -1, text: String::new() };
-        Ok((TopicPartition { topic, partition }, committed_offset))
-    }
 }
 
 fn member(member: DescribedMember) -> pb::GroupMember {
@@ -318,48 +302,7 @@ impl pb::groups_server::Groups for GroupsService {
     ) -> GrpcResult<pb::CommitPositionsResponse> {
         let time = deadline::at_most(self.wait_max, request.metadata());
         let auth = CallerAuthorizer::of(request.extensions());
-        let pb::CommitPositionsRequest { group, positions: wanted, share } = request.into_inner();
-        let topics: BTreeSet<_> = wanted.iter().map(|entry| entry.topic.clone()).collect();
-        let mut offsets = Vec::new();
-        for entry in wanted {
-            auth.check(Action::Consume, &entry.topic).map_err(Refusal::from)?;
-            catch_up_if_unknown(&self.topics, &entry.topic, entry.partition)
-                .await
-                .map_err(Refusal::from)?;
-            offsets.push(self.validate_offset(entry)?);
-        }
-        let commit =
-            GroupRequest::Reset(CommitGroupOffsetsRequest { by: None, offsets: offsets.clone() });
-        let committing = async {
-            if share {
-                return self.set_start_offsets(&group, offsets, &auth).await;
-            }
-            match self
-                .deps
-                .groups
-                .send_group_request(&group, commit, caller_permissions(&auth))
-                .await
-            {
-                // The coordinator rejects a non-member's commit while the group has members. "Unknown member" would
-                // not help the operator who sent this commit, so report that the group is not empty.
-                Err(GroupError::UnknownMember) => Err(GroupError::NonEmptyGroup.into()),
-                // Committing creates a consumer group if none exists, so an "unknown" group must be a share group.
-                Err(GroupError::UnknownGroup) => {
-                    self.set_start_offsets(&group, offsets, &auth).await
-                }
-                done => done.map(drop).map_err(|error| self.to_rejection(&group, error)),
-            }
-        };
-        let committed = deadline::within(time, committing, Refusal::action_deadline).await;
-        // Omit the offsets, so that frequent commits by one client merge into a single audit entry with a count.
-        if !committed.as_ref().is_err_and(Refusal::is_redirect) {
-            let outcome = committed.as_ref().map_or_else(ToString::to_string, |_| "done".into());
-            let topics = Vec::from_iter(topics).join(", ");
-            let what = format!("set positions of the group {group:?} in {topics}");
-            auth.audit_client_change(what, outcome);
-        }
-        committed?;
-        Ok(Response::new(pb::CommitPositionsResponse { share }))
+        Ok(Response::new(self.reset(request.into_inner(), &auth, time).await?))
     }
 
     async fn delete_group(

@@ -70,9 +70,11 @@ pub async fn commit<C: GroupClientConnection>(
     if !offsets.is_empty() {
         let commit =
             CommitGroupOffsetsRequest { by: (generation >= 0).then(|| by.clone()), offsets };
-        let mut code = result_code(
-            &session.send_request(&request.group_id, GroupRequest::Commit(commit)).await,
-        );
+        let response = session.send_request(&request.group_id, GroupRequest::Commit(commit)).await;
+        if let Ok(GroupResponse::Reset(changes)) = &response {
+            session.audit_reset(&request.group_id, changes);
+        }
+        let mut code = result_code(&response);
         // `ILLEGAL_GENERATION` may mean that a KIP-848 member has a stale epoch. Report that case with its own
         // error code, which lets the client stay in its consumer group.
         if code == Code::IllegalGeneration.code() && session.version() >= COMMIT_HAS_EPOCH {

@@ -71,6 +71,8 @@ pub trait GroupClientConnection {
     fn may_consume(&self, topic: Option<&str>) -> Result<bool, Code>;
     /// Returns the client's authorized operations on a group, as Kafka's bit set.
     fn group_operations(&self, group: &str) -> i32;
+    /// Records a reset of committed offsets in the audit log.
+    fn audit_reset(&self, group: &str, changes: &[duramen_api::groups::OffsetChange]);
     /// Checks that the partition exists.
     fn check_partition(&self, topic: &str, partition: u32) -> Result<(), Code>;
 

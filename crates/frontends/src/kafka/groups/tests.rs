@@ -77,6 +77,8 @@ impl GroupClientConnection for FakeGroupConnection {
 
     fn close_if_isolated(&mut self) {}
 
+    fn audit_reset(&self, _: &str, _: &[duramen_api::groups::OffsetChange]) {}
+
     fn caller_permissions(&self) -> CallerPermissions {
         None
     }

@@ -209,7 +209,8 @@ fn commits_that_break_a_limit_change_nothing() {
     let large = (0..1_100).map(|number| (partition("t", number), position(4_000))).collect();
     assert_eq!(world.ask(commit(large)), Err(GroupError::TooManyPositions));
     assert_eq!(world.ask(GroupRequest::Describe), Err(GroupError::UnknownGroup));
-    assert_eq!(world.ask(commit(many(10_000))), Ok(GroupResponse::Done));
+    world.ask(commit(many(10_000))).unwrap();
+    assert_eq!(world.positions().len(), 10_000);
     assert_eq!(world.ask(commit(many(1))), Ok(GroupResponse::Done), "known ones take no room");
 }
 

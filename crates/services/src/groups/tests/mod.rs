@@ -2,6 +2,7 @@ mod committed_offsets;
 mod consumer_world;
 mod consumers;
 mod consumers_random;
+mod last_reset;
 mod members;
 mod mixed;
 mod pending;
