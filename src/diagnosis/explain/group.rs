@@ -130,7 +130,8 @@ fn describe_replica_lag(
 ) -> String {
     let node = replica.replica.node();
     let name = facts.cluster.name_of(node);
-    if replica.is_active
+    // `is_active` would not do here: Raft clears it at every election timeout, even for a follower that responds.
+    if replica.matched.0 > 0
         && partition_facts.group.voters.get(&node).is_none_or(|is_reachable| *is_reachable)
     {
         let entries = if replica.lag == 1 { "entry" } else { "entries" };

@@ -121,7 +121,7 @@ test("Clients names the heaviest writer and sender of requests", async ({ page, 
       expect(await first.innerText({ timeout: 1000 })).toMatch(expected);
     }).toPass();
   await page.goto(`${nodes.urls[0]}#/clients`);
-  await untilFirstIs(/<b>import.*log.*iB\/s/s);
+  await untilFirstIs(/<b>import.*iB\/s.*log/s);
   await look(page, "clients");
   await page.getByLabel("Sort by").selectOption("requests");
   await untilFirstIs(/poll/);

@@ -53,6 +53,8 @@ function merged(alerts, silent) {
     const kinds = new Set(same.map(({ kind }) => kind).filter((kind) => kind !== first.kind));
     return {
       ...first,
+      // A sentence can count what its own node has seen.
+      sentence: same.length > 1 && first.node ? `${first.node} reports: ${first.sentence}` : first.sentence,
       severity: same.some(({ severity }) => severity === "page") ? "page" : first.severity,
       node: [...new Set(same.map(({ node }) => node))].sort().join(", "),
       also: [...kinds].map((kind) => kind.replaceAll("_", " ")),

@@ -5,7 +5,7 @@
 
 import { call } from "../api.js";
 import { h } from "../dom.js";
-import { bytes, count, perSecond, sum } from "../format.js";
+import { bytes, count, perSecond, plural, sum } from "../format.js";
 import { allClients } from "../members.js";
 import { param, setParams } from "../route.js";
 import {
@@ -95,17 +95,16 @@ export const clients = () => async () => {
           prose(client_id || "no client id"),
           prose(muted(user ? `user ${user}` : "anonymous")),
         ],
-        From: ({ address, protocol, software }) => [
-          `${address}, ${protocol}`,
-          h("div.muted", { title: software }, shortened(software)),
+        From: ({ address, protocol, software, connections }) => [
+          prose(`${address}, ${plural(connections, `${protocol} connection`)}`),
+          h("div.muted.prose", { title: software }, shortened(software)),
         ],
-        "Busiest topics": (client) => prose(topicNames(client).join(", ") || "–"),
         "#Write": ({ write_bytes }) => perSecond(bytes)(write_bytes),
         "#Read": ({ read_bytes }) => perSecond(bytes)(read_bytes),
         "#Requests": ({ requests }) => perSecond(count)(requests),
         "#Errors": ({ errors }) => perSecond(count)(errors),
         "#Throttled": ({ throttled }) => perSecond(count)(throttled),
-        "#Connections": ({ connections }) => count(connections),
+        "Busiest topics": (client) => prose(topicNames(client).join(", ") || "–"),
       },
       { key: keyOf, none: empty("No client is connected to the nodes that responded.") },
     );

@@ -34,6 +34,9 @@ import {
   withCode,
 } from "../widgets.js";
 
+/** A follower that lacks only so many entries is about to receive them. */
+const ENTRIES_IN_FLIGHT = 10;
+
 const ROWS = 50;
 /** The states of compaction in which an operator must act. */
 const FAILED = ["disk_full", "damaged", "failed"];
@@ -82,12 +85,12 @@ function partitions(cluster, topic, found, status) {
     if (presence && presence !== "alive") return badge(`${nodeName(cluster, id)}: away`, "warn");
     const problem = status && replicaProblem(status, id, `${topic.name}/${partition}`);
     if (problem) return badge(`${nodeName(cluster, id)}: ${problem.cause}`, "warn");
-    const { lag, matched, active } = state?.replicas.find(({ node }) => node === id) ?? {};
+    const { lag, matched } = state?.replicas.find(({ node }) => node === id) ?? {};
     // A leader that has not heard from a follower since its election counts the whole log as missing there.
-    if (lag && !(matched && active)) return badge(`${nodeName(cluster, id)}: not reached`, "warn");
+    if (lag && !matched) return badge(`${nodeName(cluster, id)}: position unknown`, "warn");
     return badge(
       nodeName(cluster, id) + (lag ? `: ${count(lag)} Raft ${lag === 1 ? "entry" : "entries"} behind` : ""),
-      lag ? "warn" : "",
+      (lag ?? 0) > ENTRIES_IN_FLIGHT ? "warn" : "",
     );
   };
   const list = table("Partitions", rows, {

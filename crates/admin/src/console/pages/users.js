@@ -178,9 +178,12 @@ export const users = () => async () => {
       const source = candidates(row)
         .map((owner) => byTitle.get(titleOf(owner)))
         .find((quota) => quota?.[flow]);
-      if (!source) return muted("no limit");
-      if (titleOf(source) === titleOf(row)) return show(source[flow]);
-      return prose(muted(`${show(source[flow])} ${originOf(source)}`));
+      // In a row for all users, the rate of a user's own quota comes first.
+      const mayDiffer = !row.user && !!row.client_id && quotas.some((quota) => quota.user && quota[flow]);
+      if (!source) return prose(muted(mayDiffer ? "depends on the user" : "no limit"));
+      const isOwn = titleOf(source) === titleOf(row);
+      const notes = [!isOwn && originOf(source), mayDiffer && "unless the user has a rate"].filter(Boolean);
+      return [isOwn ? show(source[flow]) : muted(show(source[flow])), " ", prose(muted(notes.join(", ")))];
     };
   const hasClientIds = quotas.some(({ client_id }) => client_id);
   return () => {
@@ -195,8 +198,8 @@ export const users = () => async () => {
         User: ({ user, is_default, client_id }) => [
           user ? prose(user) : badge(is_default ? "default for all users" : "shared by all users", "accent"),
           !!client_id && prose(muted(client_id === "*" ? "each client id" : `client id ${client_id}`)),
+          !client_id && !!user && mechanisms.has(user) && prose(muted(`password: ${mechanisms.get(user)}`)),
         ],
-        ...(listed && { Password: ({ user = "" }) => prose(muted(mechanisms.get(user) ?? "–")) }),
         ...(limited && {
           "#Write": rate("write_bytes_per_second"),
           "#Read": rate("read_bytes_per_second"),
