@@ -122,6 +122,7 @@ fn a_second_run_and_an_export_change_nothing() {
     let planned = operator.apply(OF_EACH_KIND, "--dry-run").succeeded().steps();
     assert_eq!(planned.len(), 14, "{planned:?}");
     operator.apply(OF_EACH_KIND, "--check").assert_failed(3, &["by 14 changes"]);
+    operator.apply("", "--check").assert_failed(64, &["are empty"]);
     assert_eq!(operator.export(), empty);
 
     let applied = operator.apply(OF_EACH_KIND, "--table").succeeded();
@@ -300,7 +301,9 @@ topics: {b.secret: }
     }
     let exported = operator.run(&format!("export {team}")).succeeded();
     assert!(
-        exported.output.contains("a.one") && exported.errors.contains("left out"),
+        exported.output.contains("a.one")
+            && exported.output.contains("prefixes: []")
+            && exported.errors.contains("left out"),
         "{exported:?}"
     );
     assert!(

@@ -27,6 +27,8 @@ pub fn run(ExportArgs { prefixes, common }: ExportArgs) -> Result<(), Failure> {
         eprintln!("note: {omission}");
         comments += &format!("# {omission}\n");
     }
-    let file = ManifestFile::new(exported.manifest.unwrap_or_default(), &prefixes);
+    // With prefixes, somebody else's `--prune` would delete what is left out.
+    let prefixes = if exported.omissions.is_empty() { &prefixes[..] } else { &[] };
+    let file = ManifestFile::new(exported.manifest.unwrap_or_default(), prefixes);
     common.output_format.text_by_default().print(&file, |file| comments + file.to_yaml().as_str())
 }

@@ -11,6 +11,7 @@ use walkdir::{DirEntry, WalkDir};
 /// Reads the given files and directories as one manifest.
 pub(super) fn read(paths: &[PathBuf]) -> Result<pb::PlanRequest, Failure> {
     let mut reader = ManifestReader::default();
+    let mut is_blank = true;
     let mut seen = BTreeSet::new();
     for given in paths {
         for file in files_in(given)? {
@@ -25,10 +26,17 @@ pub(super) fn read(paths: &[PathBuf]) -> Result<pb::PlanRequest, Failure> {
             };
             let text = text_file::read(&file)
                 .map_err(|error| Failure::io(format!("cannot read {name}"), &error))?;
+            is_blank &= text.trim().is_empty();
             reader.read(&name, &text, &Surroundings(file.parent().unwrap_or(Path::new(""))));
         }
     }
-    reader.finish().map_err(|problems| problems_failure(FailureClass::BadInput, &problems))
+    let request =
+        reader.finish().map_err(|problems| problems_failure(FailureClass::BadInput, &problems))?;
+    if is_blank {
+        return Err(Failure::new(FailureClass::BadInput, "the files are empty")
+            .advice("`duramen export` prints a manifest to begin with"));
+    }
+    Ok(request)
 }
 
 /// Returns the manifests below a directory, in the order of their names, or else the path itself.

@@ -38,7 +38,9 @@ pub struct ManifestFile {
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Topic {
+    #[serde(default, deserialize_with = "with_value")]
     pub partitions: Option<Located<u32>>,
+    #[serde(default, deserialize_with = "with_value")]
     pub replication_factor: Option<Located<u32>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub settings: Section<String>,
@@ -47,6 +49,7 @@ pub(super) struct Topic {
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Namespace {
+    #[serde(default, deserialize_with = "with_value")]
     pub shards: Option<Located<u32>>,
 }
 
@@ -84,11 +87,11 @@ pub(super) enum Effect {
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Quota {
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "with_value", skip_serializing_if = "Option::is_none")]
     pub write_bytes: Option<Located<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "with_value", skip_serializing_if = "Option::is_none")]
     pub read_bytes: Option<Located<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "with_value", skip_serializing_if = "Option::is_none")]
     pub requests: Option<u64>,
 }
 
@@ -96,29 +99,29 @@ pub(super) struct Quota {
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ClientQuota {
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "with_value", skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     pub client_id: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "with_value", skip_serializing_if = "Option::is_none")]
     pub write_bytes: Option<Located<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "with_value", skip_serializing_if = "Option::is_none")]
     pub read_bytes: Option<Located<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "with_value", skip_serializing_if = "Option::is_none")]
     pub requests: Option<u64>,
 }
 
 #[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Limits {
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "with_value", skip_serializing_if = "Option::is_none")]
     pub topics_max: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "with_value", skip_serializing_if = "Option::is_none")]
     pub partitions_max: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "with_value", skip_serializing_if = "Option::is_none")]
     pub replication_factor_min: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "with_value", skip_serializing_if = "Option::is_none")]
     pub retention_age_max: Option<Located<String>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "with_value", skip_serializing_if = "Option::is_none")]
     pub retention_bytes_max: Option<Located<String>>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deletion_protection: bool,
@@ -150,6 +153,12 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Located<T> {
         let Spanned { value, defined, .. } = Spanned::deserialize(deserializer)?;
         Ok(Self { line: defined.line(), value })
     }
+}
+
+/// Reads a key that may be absent, but not empty: a template's unset variable must not remove a limit.
+fn with_value<'d, D: Deserializer<'d>, T: Deserialize<'d>>(from: D) -> Result<Option<T>, D::Error> {
+    let empty = || de::Error::custom("this key has no value: give it one, or remove it");
+    Option::deserialize(from)?.map(Some).ok_or_else(empty)
 }
 
 /// Reads a list, or a text with commas as `duramen acl add` takes it.

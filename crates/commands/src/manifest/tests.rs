@@ -73,6 +73,8 @@ fn each_mistake_is_reported_with_its_line() {
         ("topics:\n  a:\ntopics:\n  b:\n", 3, "duplicate"),
         ("topics:\n  a:\n    partitions: 0\n", 3, "at least 1"),
         ("topics:\n  a:\n    partitions: 1.5\n", 3, ""),
+        ("topics:\n  a:\n    partitions:\n", 3, "no value"),
+        ("quotas:\n  a: {write_bytes: 1MiB, read_bytes: }\n", 2, "no value"),
         ("topics:\n  a:\n    settings:\n      cleanup.policy:\n", 4, "no value"),
         ("topics:\n  a:\n\u{a0}\u{a0}  partitions: 3\n", 3, "U+00A0"),
         ("topics:\n  a:\n    settings: {retention_age: !env AGE}\n", 3, "tag"),
