@@ -8,6 +8,7 @@ use crate::frontends::kafka_groups::topic;
 use crate::harness::binary;
 use duramen::testing::{TestNode, block_on, until, until_ok};
 use duramen_client::{Bearer, Client, ClientOptions};
+use futures_util::future::join_all;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{MetadataRequest, ProduceRequest};
 use serde_json::{Value, json};
@@ -119,7 +120,10 @@ fn a_quota_of_requests_slows_one_client_id_on_every_protocol() {
         assert_eq!([other; 5].map(status), [200; 5], "{other:?}");
     }
     let mut poller = grpc(&issuer, &node, "ada", "poll");
-    until("gRPC is limited", || code(&block_on(poller.nodes())) == Some(Code::ResourceExhausted));
+    until("gRPC calls that would wait too long are rejected", || {
+        let calls = [(); 8].map(|()| async { code(&poller.clone().nodes().await) });
+        block_on(join_all(calls)).contains(&Some(Code::ResourceExhausted))
+    });
     let (mut sink, mut acks) = block_on(poller.produce_stream(log(), 4)).unwrap();
     until("a stream's requests are limited", || {
         block_on(sink.send(batch("x"))).unwrap();
@@ -134,7 +138,8 @@ fn a_quota_of_requests_slows_one_client_id_on_every_protocol() {
         block_on(kafka.ask(9, &MetadataRequest::default()));
         get(&issuer, &node, ["root", ""], "/metrics").1.contains(r#"client="bob/a test""#)
     });
-    // The quota applies to the operator too, but does not keep them from removing it.
+    // The quota applies to the operator too, whose commands only take longer.
+    run(&issuer, &node, "quota list");
     run(&issuer, &node, "quota delete --default --client-id *");
     run(&issuer, &node, "quota delete ada --client-id poll");
     assert_eq!([["ada", "poll"]; 5].map(status), [200; 5]);

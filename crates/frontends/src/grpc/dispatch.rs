@@ -52,6 +52,8 @@ use tower::util::BoxCloneSyncService;
 /// The maximum size of a client's message to services other than `duramen.v1.Log`. It is gRPC's default limit, which
 /// clients of `log.v1` expect.
 pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
+/// How long a call may wait for its quota of requests. Most commands do not repeat a call that is rejected.
+const QUOTA_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The service that other nodes call.
 const PEER_SERVICE: &str = "duramen.v1.Peer";
 /// The gRPC health check method, which health probes call.
@@ -330,9 +332,12 @@ impl GrpcDispatcher {
         let mut used = self.client.as_ref().map(|client| client.slot.call());
         let admitted = self.admit(&mut call, method, password);
         let within_quota = count_request(&call, method, open);
-        if let Err(refusal) = admitted.map_err(Refusal::from).and(within_quota) {
-            return (rejection_response(refusal), self.client.clone(), (permit, None));
-        }
+        let pause = match admitted.map_err(Refusal::from).and(within_quota) {
+            Ok(pause) => pause,
+            Err(refusal) => {
+                return (rejection_response(refusal), self.client.clone(), (permit, None));
+            }
+        };
         // A health check does not protect its connection from eviction at the connection limit.
         if method.access != RequiredAccess::Nothing {
             used = used.map(OpenCallCountGuard::authorized);
@@ -342,10 +347,10 @@ impl GrpcDispatcher {
         {
             let reply = target
                 .map_or_else(rejection_response, |at| relay_call(Arc::clone(relay), at, call));
-            return (reply, self.client.clone(), (permit, used));
+            return (after(pause, reply), self.client.clone(), (permit, used));
         }
         let (reply, client) = self.call_service(name, call);
-        (self.after_room_for_response(method, reply), client, (permit, used))
+        (after(pause, self.after_room_for_response(method, reply)), client, (permit, used))
     }
 
     /// Passes a call to its service. Generated servers are always ready, so none is polled first.
@@ -482,20 +487,33 @@ impl GrpcDispatcher {
     }
 }
 
-/// Counts a call for its client, and charges it to the quota of requests. A produce stream, for which `open` is `None`,
-/// does that for each of its requests.
+/// Counts a call for its client, and returns how long its quota of requests delays it. A produce stream, for which `open`
+/// is `None`, counts each of its requests itself.
 fn count_request(
     call: &GrpcHttpRequest,
     method: &Method,
     open: Option<&mut InFlightCallGuard>,
-) -> Result<(), Refusal> {
+) -> Result<Duration, Refusal> {
     let account = call.extensions().get().and_then(CallerAuthorizer::account);
-    let Some((account, open)) = account.zip(open) else { return Ok(()) };
+    let Some((account, open)) = account.zip(open) else { return Ok(Duration::ZERO) };
     open.count_for(account);
-    if method.access.is_subject_to_quota() {
-        account.admit_request()?;
+    if !method.access.is_subject_to_quota() {
+        return Ok(Duration::ZERO);
     }
-    Ok(())
+    Ok(account.admit_request_within(QUOTA_WAIT_MAX)?)
+}
+
+fn after(
+    pause: Duration,
+    reply: BoxFuture<GrpcHttpResponse, Infallible>,
+) -> BoxFuture<GrpcHttpResponse, Infallible> {
+    if pause.is_zero() {
+        return reply;
+    }
+    Box::pin(async move {
+        tokio::time::sleep(pause).await;
+        reply.await
+    })
 }
 
 /// Returns whether a node may make this call under its own identity.

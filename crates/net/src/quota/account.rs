@@ -89,15 +89,25 @@ impl ClientAccount {
     /// # Errors
     /// Fails, and charges nothing, if the quota is used up.
     pub fn admit_request(&self) -> Result<(), QuotaViolation> {
+        self.admit_request_within(Duration::ZERO).map(drop)
+    }
+
+    /// Like [`ClientAccount::admit_request`], but returns how long the request must wait, if that is at most `wait_max`.
+    ///
+    /// # Errors
+    /// Fails, and charges nothing, if it would have to wait longer.
+    pub fn admit_request_within(&self, wait_max: Duration) -> Result<Duration, QuotaViolation> {
         let Some(limited @ QuotaLimitedClient { rate: Some(rate), .. }) = &self.limits() else {
-            return Ok(());
+            return Ok(Duration::ZERO);
         };
         let quotas = &self.0.quotas;
         let now = quotas.0.clock.monotonic();
         let mut usage = quotas.0.usage.lock();
-        let Some(over) = usage.check_rate(rate, 1, now) else {
-            usage.take_rate(rate, 1, now);
-            return Ok(());
+        let Some(over) = usage.check_rate(rate, 1, now).filter(|over| over.retry_after > wait_max)
+        else {
+            let over = usage.take_rate(rate, 1, now);
+            drop(usage);
+            return Ok(quotas.record_delay(limited, over, now));
         };
         drop(usage);
         quotas.record_rejection(limited, over, now);
