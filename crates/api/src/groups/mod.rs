@@ -230,8 +230,10 @@ pub enum GroupRequest {
     Commit(CommitGroupOffsetsRequest),
     /// Like `Commit`, but from an operator, so the change does not count as consumption. Returns [`GroupResponse::Reset`].
     Reset(CommitGroupOffsetsRequest),
-    /// Returns to the offsets before the last reset. Returns [`GroupResponse::Reset`].
+    /// Returns to the offsets before the last reset. Returns [`GroupResponse::Undone`].
     UndoReset {
+        /// The lowest offset to return to in each of these partitions: the start of its log.
+        starts: Vec<(TopicPartition, CommittedOffset)>,
         /// Only reports what would change.
         is_trial: bool,
     },
@@ -381,6 +383,8 @@ pub enum GroupResponse {
     Kept(BTreeSet<TopicName>),
     /// The committed offsets that a reset has changed.
     Reset(Vec<OffsetChange>),
+    /// The committed offsets that an undo has changed, and the time of the reset that it reverts.
+    Undone(Vec<OffsetChange>, Timestamp),
     Done,
 }
 

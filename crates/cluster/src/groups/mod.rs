@@ -17,29 +17,44 @@ use duramen_net::authenticator::CallerAuthorizer;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The number of partitions whose offsets the audit entry of a reset lists.
-const AUDITED_OFFSETS_MAX: usize = 1_000;
+/// The size of the offsets in one audit entry. The audit log cuts a text at 2,048 bytes.
+const AUDITED_BYTES_MAX: usize = 1_700;
+/// The number of audit entries for one reset, which is half of what a client may cause in a second.
+const AUDIT_ENTRIES_MAX: usize = 10;
 
-/// Writes the audit entry of a reset. Its outcome has each offset before and after.
+/// Audits a reset, which `action` names. The outcome has each offset before and after, if need be in several entries.
 pub fn audit_reset<'t>(
     auth: &CallerAuthorizer,
+    action: &str,
     group: &str,
     topics: impl IntoIterator<Item = &'t str>,
     outcome: Result<&[OffsetChange], String>,
 ) {
-    let show = |offset: Option<i64>| offset.map_or("none".into(), |offset| offset.to_string());
-    let outcome = outcome.map(|changes| {
-        let listed =
-            changes.iter().take(AUDITED_OFFSETS_MAX).map(|OffsetChange { at, before, after }| {
-                format!("{}/{} from {} to {}", at.topic, at.partition, show(*before), show(*after))
-            });
-        let more = changes.len().saturating_sub(AUDITED_OFFSETS_MAX);
-        let parts = ["done".into()].into_iter().chain(listed);
-        parts.chain((more > 0).then(|| format!("and {more} more"))).collect::<Vec<_>>().join(", ")
-    });
     let topics = Vec::from_iter(BTreeSet::from_iter(topics)).join(", ");
-    let what = format!("set positions of the group {group:?} in {topics}");
-    auth.audit_client_change(what, outcome.unwrap_or_else(|error| error));
+    let place = if topics.is_empty() { topics } else { format!(" in {topics}") };
+    for outcome in outcome.map_or_else(|error| vec![error], describe_changes) {
+        auth.audit_client_change(format!("{action} of the group {group:?}{place}"), outcome);
+    }
+}
+
+fn describe_changes(changes: &[OffsetChange]) -> Vec<String> {
+    let show = |offset: Option<i64>| offset.map_or("none".into(), |offset| offset.to_string());
+    let mut entries = Vec::new();
+    let mut entry = String::from("done");
+    for (number, OffsetChange { at, before, after }) in changes.iter().enumerate() {
+        if entry.len() > AUDITED_BYTES_MAX {
+            if entries.len() + 1 == AUDIT_ENTRIES_MAX {
+                entry += format!(", and {} more", changes.len() - number).as_str();
+                break;
+            }
+            entries.push(std::mem::replace(&mut entry, "done".into()));
+        }
+        entry +=
+            format!(", {}/{} from {} to {}", at.topic, at.partition, show(*before), show(*after))
+                .as_str();
+    }
+    entries.push(entry);
+    entries
 }
 
 /// Returns the permissions to pass to the coordinator with each of this client's requests.
@@ -125,5 +140,23 @@ fn group_error(denied: Denied) -> GroupError {
              `duramen audit tail` names it"
         )),
         denied => denial(&denied),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_audit_entries_of_a_large_reset_are_whole_and_say_what_they_leave_out() {
+        let change = |partition| {
+            let topic = TopicName::new(&"t".repeat(249)).unwrap();
+            let at = duramen_api::groups::TopicPartition { topic, partition };
+            OffsetChange { at, before: Some(i64::MAX), after: Some(i64::MAX - 1) }
+        };
+        let entries = describe_changes(&(0..100).map(change).collect::<Vec<_>>());
+        assert!(entries.iter().all(|entry| entry.len() <= 2048));
+        let listed = entries.concat().matches(" from ").count();
+        assert!(entries[AUDIT_ENTRIES_MAX - 1].ends_with(&format!("and {} more", 100 - listed)));
     }
 }

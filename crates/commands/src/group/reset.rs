@@ -4,17 +4,17 @@ use super::{RETRY_TIMEOUT, fetch_description, number, read_offsets, with_group_a
 use crate::support::admin::ClusterCommonArgs;
 use crate::support::path::path;
 use crate::support::position::{ParsePositionError, parse as parse_position};
-use crate::support::table::align;
+use crate::support::table::{align, time_ms};
 use crate::support::text_file;
 use crate::support::time::now;
 use crate::{Failure, FailureClass, block_on};
 use clap::{ArgGroup, Args};
 use duramen_client::wire::pb::duramen::v1::{
-    CommitPositionsRequest, PartitionPosition, PositionChange,
+    CommitPositionsRequest, CommitPositionsResponse, PartitionPosition, PositionChange,
 };
 use duramen_client::{ClientError, ClusterClient, Position, Target};
 use duramen_model::escape::one_line;
-use duramen_model::{DetailedReason, Offset, SystemClock};
+use duramen_model::{Clock, DetailedReason, Offset, SystemClock};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -148,14 +148,24 @@ fn reset(args: &GroupResetArgs) -> Result<Vec<CommittedOffsetChange>, Failure> {
 fn undo(
     GroupResetArgs { name, dry_run, common, .. }: &GroupResetArgs,
 ) -> Result<Vec<CommittedOffsetChange>, Failure> {
-    let request = CommitPositionsRequest {
-        group: name.clone(),
-        undo: true,
-        dry_run: *dry_run,
-        ..Default::default()
-    };
-    let changes = block_on(common.request_cluster(async |cluster| commit(cluster, request).await));
-    let changes = changes.map_err(|failure| {
+    let undone = block_on(common.request_cluster(async |cluster| {
+        let trial = CommitPositionsRequest {
+            group: name.clone(),
+            undo: true,
+            dry_run: true,
+            ..Default::default()
+        };
+        let mut positions = Vec::new();
+        // A consumer whose offset lies before the log's start may skip to its end.
+        for PositionChange { topic, partition, .. } in commit(cluster, trial.clone()).await?.changes
+        {
+            let at = Target { topic, partition };
+            let start = cluster.offset_of(&at, Position::Start, RETRY_TIMEOUT).await?;
+            positions.push(PartitionPosition { topic: at.topic, partition, offset: Some(start.0) });
+        }
+        commit(cluster, CommitPositionsRequest { positions, dry_run: *dry_run, ..trial }).await
+    }));
+    let CommitPositionsResponse { changes, reset_at_ms, .. } = undone.map_err(|failure| {
         if failure.has_reason(DetailedReason::UnknownGroup) {
             return failure
                 .advice("`duramen group list` shows all groups; a share group has no undo");
@@ -172,6 +182,8 @@ fn undo(
         )
         .advice("`duramen audit tail` shows earlier resets, and --to sets an offset"));
     }
+    let age_ms = u64::try_from(SystemClock::new().wall().0 - reset_at_ms).unwrap_or(0);
+    eprintln!("note: this reverts the reset of {} ago", time_ms(Some(age_ms)));
     let changes = changes.into_iter().map(|PositionChange { topic, partition, before, after }| {
         CommittedOffsetChange { topic, partition, before, after }
     });
@@ -181,11 +193,11 @@ fn undo(
 async fn commit(
     cluster: &ClusterClient,
     request: CommitPositionsRequest,
-) -> Result<Vec<PositionChange>, ClientError> {
+) -> Result<CommitPositionsResponse, ClientError> {
     let send = async |client: &duramen_client::Client| {
         client.groups().commit_positions(request.clone()).await
     };
-    Ok(cluster.change_at_any(RETRY_TIMEOUT, send).await?.changes)
+    cluster.change_at_any(RETRY_TIMEOUT, send).await
 }
 
 fn read_file(file: &Path) -> Result<BTreeMap<Target, Offset>, Failure> {
@@ -240,7 +252,17 @@ async fn plan(
     let mut changes = Vec::new();
     for (at, to) in targets {
         let before = before.get(&at).copied();
-        let after = Some(resolve_reset_offset(cluster, &at, before, to).await?.0.cast_signed());
+        let after = resolve_reset_offset(cluster, &at, before, to).await?;
+        if let OffsetResetTarget::At(Position::Offset(wanted)) = to
+            && wanted != after
+        {
+            eprintln!(
+                "note: {}/{} has no offset {wanted}; the nearest is {after}",
+                one_line(&at.topic),
+                at.partition
+            );
+        }
+        let after = Some(after.0.cast_signed());
         changes.push(CommittedOffsetChange {
             topic: at.topic,
             partition: at.partition,

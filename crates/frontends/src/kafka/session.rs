@@ -319,7 +319,13 @@ impl GroupClientConnection for KafkaSession {
 
     fn audit_reset(&self, group: &str, changes: &[duramen_api::groups::OffsetChange]) {
         let topics = changes.iter().map(|change| change.at.topic.as_str());
-        duramen_cluster::groups::audit_reset(&self.auth, group, topics, Ok(changes));
+        duramen_cluster::groups::audit_reset(
+            &self.auth,
+            "set positions",
+            group,
+            topics,
+            Ok(changes),
+        );
     }
 
     fn caller_permissions(&self) -> CallerPermissions {

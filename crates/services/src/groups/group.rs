@@ -47,6 +47,8 @@ pub(super) struct ConsumerGroupWithOffsets {
     pub offsets: BTreeMap<TopicPartition, CommittedOffsetEntry>,
     /// The stored record of the offsets before the last reset.
     pub last_reset: Option<Bytes>,
+    /// The number of commits in a row that have moved forward from outside the group, and the monotonic time of the last.
+    pub outside_commits: (u32, Duration),
     /// The catalogue version that the committed offsets were last checked against, and whether the controller had
     /// confirmed that the catalogue was current.
     pub reconciled: Option<(TopicMetadataVersion, bool)>,

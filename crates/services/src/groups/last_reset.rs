@@ -9,25 +9,49 @@ use duramen_api::groups::{
     CommitGroupOffsetsRequest, CommittedOffset, GroupClientPermissions, GroupError, GroupResponse,
     OffsetChange, TopicPartition,
 };
-use duramen_model::{Feature, TopicId, TopicName};
+use duramen_model::{Feature, Timestamp, TopicId, TopicName};
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 const VERSION: u8 = 1;
 /// The total size of the offsets' metadata strings above which they are not remembered.
 const TEXTS_BYTES_MAX: usize = 1 << 20;
 
+/// The number of forward commits in a row that count as resets, and the pause that ends such a row.
+const FORWARD_RESETS_MAX: u32 = 3;
+const CONSUMER_PAUSE_MAX: Duration = Duration::from_secs(30);
+
 /// For each partition, its topic's id and a committed offset, or `None` for no offset.
 type Offsets = BTreeMap<TopicPartition, (TopicId, Option<CommittedOffset>)>;
 
 impl ConsumerGroupWithOffsets {
-    /// Returns whether a commit is a reset. Kafka's tools reset with ordinary commits from outside the group. So does a
-    /// consumer that assigns its own partitions, but that moves forward and knows the leader epochs of its records.
-    pub fn looks_like_reset(&self, commit: &CommitGroupOffsetsRequest) -> bool {
-        commit.by.is_none()
-            && commit.offsets.iter().any(|(at, new)| {
-                let old = self.offsets.get(at).map(|known| known.committed.offset);
-                old > Some(new.offset) || old != Some(new.offset) && new.leader_epoch < 0
-            })
+    /// Commits offsets, as a reset if they look like one. Kafka's tools reset with ordinary commits from outside the
+    /// group. So does a consumer that assigns its own partitions, but that moves forward, and either knows the leader
+    /// epochs of its records or gives itself away by committing again and again.
+    pub fn commit_or_reset(
+        &mut self,
+        commit: CommitGroupOffsetsRequest,
+        step: &mut GroupEventInputsAndEffects,
+    ) -> Result<GroupResponse, GroupError> {
+        if commit.by.is_some() || self.has_members() {
+            return self.commit(commit, step);
+        }
+        let moves = commit
+            .offsets
+            .iter()
+            .map(|(at, new)| (self.offsets.get(at).map(|known| known.committed.offset), new));
+        let goes_back = moves.clone().any(|(old, new)| old > Some(new.offset));
+        let lacks_epoch =
+            moves.clone().any(|(old, new)| old != Some(new.offset) && new.leader_epoch < 0);
+        let (count, last_at) = self.outside_commits;
+        let is_in_a_row = !goes_back && step.now.monotonic < last_at + CONSUMER_PAUSE_MAX;
+        let earlier = if is_in_a_row { count } else { 0 };
+        self.outside_commits = (earlier.saturating_add((!goes_back).into()), step.now.monotonic);
+        if goes_back || lacks_epoch && earlier < FORWARD_RESETS_MAX {
+            self.reset(commit, step)
+        } else {
+            self.commit(commit, step)
+        }
     }
 
     /// Commits offsets, and remembers those that they replace. A reset that changes nothing, such as a repeated request,
@@ -39,12 +63,13 @@ impl ConsumerGroupWithOffsets {
     ) -> Result<GroupResponse, GroupError> {
         let before = self.offsets_in(commit.offsets.iter().map(|(at, _)| at), step);
         self.commit(commit, step)?;
-        Ok(self.remember(before, step))
+        Ok(GroupResponse::Reset(self.remember(before, step)))
     }
 
     /// Returns to the offsets before the last reset. This is a reset too, so it can be undone in turn.
     pub fn undo_reset(
         &mut self,
+        starts: Vec<(TopicPartition, CommittedOffset)>,
         is_trial: bool,
         client: Option<&dyn GroupClientPermissions>,
         step: &mut GroupEventInputsAndEffects,
@@ -54,7 +79,7 @@ impl ConsumerGroupWithOffsets {
         }
         let stored =
             self.last_reset.clone().map(read).transpose().map_err(|_| GroupError::Newer)?;
-        let mut earlier = stored.unwrap_or_default();
+        let (reset_at, mut earlier) = stored.unwrap_or((step.now.wall, Offsets::new()));
         // This node's catalogue may lag behind that of the coordinator which made the reset.
         if earlier.iter().any(|(at, (id, _))| step.topics.find(&at.topic).newest < *id) {
             return Err(GroupError::Loading);
@@ -63,9 +88,15 @@ impl ConsumerGroupWithOffsets {
         if let Some(client) = client {
             super::permission::check_consume_all(earlier.keys().map(|at| &at.topic), client)?;
         }
+        for (at, start) in starts {
+            let offset = earlier.get_mut(&at).and_then(|(_, offset)| offset.as_mut());
+            if let Some(offset) = offset.filter(|it| it.offset < start.offset) {
+                *offset = start;
+            }
+        }
         let current = self.offsets_in(earlier.keys(), step);
         if is_trial {
-            return Ok(GroupResponse::Reset(changes(&current, &earlier)));
+            return Ok(GroupResponse::Undone(changes(&current, &earlier), reset_at));
         }
         if self.has_members() {
             return Err(GroupError::NonEmptyGroup);
@@ -76,7 +107,7 @@ impl ConsumerGroupWithOffsets {
         let had_none =
             |at: &_, _: &CommittedOffsetEntry| matches!(earlier.get(at), Some((_, None)));
         self.remove_offsets(had_none, step);
-        Ok(self.remember(current, step))
+        Ok(GroupResponse::Undone(self.remember(current, step), reset_at))
     }
 
     fn offsets_in<'p>(
@@ -95,13 +126,13 @@ impl ConsumerGroupWithOffsets {
         &mut self,
         before: Offsets,
         step: &mut GroupEventInputsAndEffects,
-    ) -> GroupResponse {
+    ) -> Vec<OffsetChange> {
         let changes = changes(&before, &self.offsets_in(before.keys(), step));
         if !changes.is_empty() && step.topics.supports(Feature::ResetUndo) {
-            self.last_reset = Some(encode(&before));
+            self.last_reset = Some(encode(step.now.wall, &before));
             step.change(stored::reset_key(&self.id), self.last_reset.clone());
         }
-        GroupResponse::Reset(changes)
+        changes
     }
 }
 
@@ -115,10 +146,11 @@ fn changes(before: &Offsets, after: &Offsets) -> Vec<OffsetChange> {
     all.filter(|change| change.before != change.after).collect()
 }
 
-fn encode(offsets: &Offsets) -> Bytes {
+fn encode(at: Timestamp, offsets: &Offsets) -> Bytes {
     let texts = offsets.values().filter_map(|(_, offset)| Some(offset.as_ref()?.text.len()));
     let has_texts = texts.sum::<usize>() <= TEXTS_BYTES_MAX;
     let mut value = vec![VERSION];
+    value.put_i64(at.0);
     put_len(&mut value, offsets.len());
     for (at, (topic, offset)) in offsets {
         put(&mut value, at.topic.as_str().as_bytes());
@@ -134,8 +166,9 @@ fn encode(offsets: &Offsets) -> Bytes {
     value.into()
 }
 
-fn read(value: Bytes) -> Result<Offsets, UnreadableGroupRecord> {
+fn read(value: Bytes) -> Result<(Timestamp, Offsets), UnreadableGroupRecord> {
     let mut reader = RecordValueReader::new(value, VERSION)?;
+    let time = Timestamp(reader.0.try_get_i64()?);
     let mut offsets = Offsets::new();
     for _ in 0..reader.0.try_get_u32()? {
         let topic = TopicName::new(&reader.text()?).map_err(|_| UnreadableGroupRecord)?;
@@ -149,10 +182,10 @@ fn read(value: Bytes) -> Result<Offsets, UnreadableGroupRecord> {
         }
         offsets.insert(at, (id, committed));
     }
-    reader.end(offsets)
+    reader.end((time, offsets))
 }
 
 /// Decodes and re-encodes the record of a reset, for fuzzing. Returns `None` if the record is unreadable.
 pub fn reencode_reset(stored: &[u8]) -> Option<Bytes> {
-    read(Bytes::copy_from_slice(stored)).ok().as_ref().map(encode)
+    read(Bytes::copy_from_slice(stored)).ok().map(|(at, offsets)| encode(at, &offsets))
 }

@@ -236,7 +236,7 @@ impl GroupCoordinatorState {
             let response = self.handle_classic_for_share(id, request, by.as_deref(), step);
             return step.respond(ticket, response);
         }
-        let is_trial = request == GroupRequest::UndoReset { is_trial: true };
+        let is_trial = matches!(request, GroupRequest::UndoReset { is_trial: true, .. });
         let mut superseded: BTreeSet<TopicPartition> = match &request {
             GroupRequest::Commit(commit) | GroupRequest::Reset(commit) if self.pending.has(id) => {
                 commit.offsets.iter().map(|(at, _)| at.clone()).collect()
@@ -270,7 +270,7 @@ impl GroupCoordinatorState {
                 }
             }
         };
-        if !is_trial && let Ok(Some(GroupResponse::Reset(changes))) = &response {
+        if !is_trial && let Ok(Some(GroupResponse::Undone(changes, _))) = &response {
             superseded.extend(changes.iter().map(|change| change.at.clone()));
         }
         if response.is_ok() && !superseded.is_empty() {
@@ -345,15 +345,12 @@ fn dispatch_group_request(
         GroupRequest::Sync(sync) => return group.sync(ticket, sync, step),
         GroupRequest::Heartbeat(by) => group.heartbeat(&by, step),
         GroupRequest::Leave(members) => Ok(group.remove_members(members, step)),
-        GroupRequest::Commit(commit) if group.looks_like_reset(&commit) => {
-            group.reset(commit, step)
-        }
-        GroupRequest::Commit(commit) => group.commit(commit, step),
+        GroupRequest::Commit(commit) => group.commit_or_reset(commit, step),
         GroupRequest::Reset(commit) => {
             group.reset(commit, step).inspect(|_| group.resets = group.resets.wrapping_add(1))
         }
-        GroupRequest::UndoReset { is_trial } => {
-            let undone = group.undo_reset(is_trial, by.as_deref(), step);
+        GroupRequest::UndoReset { starts, is_trial } => {
+            let undone = group.undo_reset(starts, is_trial, by.as_deref(), step);
             undone.inspect(|_| group.resets = group.resets.wrapping_add((!is_trial).into()))
         }
         GroupRequest::Fetch(partitions) => Ok(group.fetch(partitions)),

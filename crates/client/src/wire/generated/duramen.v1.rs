@@ -5808,7 +5808,8 @@ pub struct CommitPositionsRequest {
     /// Creates a share group if the group does not exist, and fails if it is a consumer group.
     #[prost(bool, tag = "3")]
     pub share: bool,
-    /// Returns a consumer group to its offsets before the last reset. `positions` and `share` must then be unset.
+    /// Returns a consumer group to its offsets before the last reset. `positions` then has the lowest offsets to return
+    /// to, and `share` must be unset.
     #[prost(bool, tag = "4")]
     pub undo: bool,
     /// With `undo`, only reports what would change.
@@ -5833,6 +5834,9 @@ pub struct CommitPositionsResponse {
     /// The committed offsets of a consumer group that have changed.
     #[prost(message, repeated, tag = "2")]
     pub changes: ::prost::alloc::vec::Vec<PositionChange>,
+    /// With `undo`, the time of the reset that it reverts, in ms since 1970.
+    #[prost(int64, tag = "3")]
+    pub reset_at_ms: i64,
 }
 /// An unset offset means that the group has none in the partition.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

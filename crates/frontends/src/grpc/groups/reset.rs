@@ -23,10 +23,8 @@ impl GroupsService {
         time: Duration,
     ) -> Result<pb::CommitPositionsResponse, Refusal> {
         let pb::CommitPositionsRequest { group, positions, share, undo, dry_run } = request;
-        if undo && (share || !positions.is_empty()) || dry_run && !undo {
-            return Err(Refusal::invalid(
-                "undo excludes positions and share, and dry_run needs undo",
-            ));
+        if undo && share || dry_run && !undo {
+            return Err(Refusal::invalid("undo excludes share, and dry_run needs undo"));
         }
         let mut offsets = Vec::new();
         for entry in positions {
@@ -34,10 +32,15 @@ impl GroupsService {
             catch_up_if_unknown(&self.topics, &entry.topic, entry.partition).await?;
             offsets.push(self.validate_offset(entry)?);
         }
+        let mut reset_at_ms = 0;
         let resetting = async {
             if undo {
-                let request = GroupRequest::UndoReset { is_trial: dry_run };
-                return self.send_request(&group, request, auth).await.map(changes_of);
+                let request =
+                    GroupRequest::UndoReset { starts: offsets.clone(), is_trial: dry_run };
+                let response = self.send_request(&group, request, auth).await?;
+                let GroupResponse::Undone(changes, at) = response else { return Ok(Vec::new()) };
+                reset_at_ms = at.0;
+                return Ok(changes);
             }
             self.set_offsets(&group, offsets.clone(), share, auth).await
         };
@@ -46,12 +49,19 @@ impl GroupsService {
             let changed = outcome.iter().flatten().map(|change| &change.at);
             let topics =
                 offsets.iter().map(|(at, _)| at).chain(changed).map(|at| at.topic.as_str());
-            audit_reset(auth, &group, topics, outcome.as_deref().map_err(ToString::to_string));
+            let action = if undo { "undo the last reset" } else { "set positions" };
+            audit_reset(
+                auth,
+                action,
+                &group,
+                topics,
+                outcome.as_deref().map_err(ToString::to_string),
+            );
         }
         let changes = outcome?.into_iter().map(|OffsetChange { at, before, after }| {
             pb::PositionChange { topic: at.topic.into(), partition: at.partition, before, after }
         });
-        Ok(pb::CommitPositionsResponse { share, changes: changes.collect() })
+        Ok(pb::CommitPositionsResponse { share, changes: changes.collect(), reset_at_ms })
     }
 
     async fn set_offsets(

@@ -5,7 +5,7 @@ use duramen_api::groups::*;
 use duramen_model::Chance;
 use std::collections::BTreeMap;
 
-const UNDO: GroupRequest = GroupRequest::UndoReset { is_trial: false };
+const UNDO: GroupRequest = GroupRequest::UndoReset { starts: Vec::new(), is_trial: false };
 
 /// A commit as Kafka's tools send it.
 fn by_tool(offsets: &[(&str, u32, i64)]) -> GroupRequest {
@@ -26,6 +26,7 @@ fn an_undo_outlasts_later_progress_and_restores_the_whole_offset() {
     for _ in 0..2 {
         world.ask(by_tool(&[("t", 0, 9), ("u", 0, 3)])).unwrap();
     }
+    let reset_at = world.moment().wall;
     world.ask(commit(None, "t", 10)).unwrap();
     let member = world.stable(reader(&["t"]));
     world.ask(commit(Some(by(&member)), "t", 11)).unwrap();
@@ -36,8 +37,8 @@ fn an_undo_outlasts_later_progress_and_restores_the_whole_offset() {
         OffsetChange { at: partition("t", 0), before: Some(11), after: Some(5) },
         OffsetChange { at: partition("u", 0), before: Some(3), after: None },
     ];
-    for request in [GroupRequest::UndoReset { is_trial: true }, UNDO] {
-        assert_eq!(world.ask(request), Ok(GroupResponse::Reset(changes.clone())));
+    for request in [GroupRequest::UndoReset { starts: Vec::new(), is_trial: true }, UNDO] {
+        assert_eq!(world.ask(request), Ok(GroupResponse::Undone(changes.clone(), reset_at)));
     }
     assert_eq!(world.ask(GroupRequest::Fetch(None)), before);
 }
@@ -49,11 +50,31 @@ fn an_undo_spares_a_recreated_topic_and_ends_with_its_group() {
     world.ask(by_tool(&[("t", 0, 0)])).unwrap();
     world.catalogue.lock().delete("t");
     world.catalogue.lock().create("t");
-    assert_eq!(world.ask(UNDO), Ok(GroupResponse::Reset(Vec::new())));
+    assert_eq!(world.ask(UNDO), Ok(GroupResponse::Undone(Vec::new(), world.moment().wall)));
     assert_eq!(world.positions(), []);
     world.ask(GroupRequest::Delete).unwrap();
     world.change_coordinator();
     assert_eq!(world.ask(UNDO), Err(GroupError::UnknownGroup));
+}
+
+#[test]
+fn a_consumer_that_keeps_committing_from_outside_is_no_longer_taken_for_a_tool() {
+    let mut world = GroupHarness::new(1);
+    let is_reset = [1, 2, 3, 4, 5, 0].map(|offset| {
+        world.pass(seconds(5));
+        matches!(world.ask(by_tool(&[("t", 0, offset)])), Ok(GroupResponse::Reset(_)))
+    });
+    assert_eq!(is_reset, [true, true, true, false, false, true]);
+}
+
+#[test]
+fn an_undo_stops_at_the_start_of_the_log() {
+    let mut world = GroupHarness::new(1);
+    world.ask(by_tool(&[("t", 0, 10), ("t", 1, 300)])).unwrap();
+    world.ask(by_tool(&[("t", 0, 400), ("t", 1, 400)])).unwrap();
+    let GroupRequest::Commit(starts) = by_tool(&[("t", 0, 200), ("t", 1, 200)]) else { panic!() };
+    world.ask(GroupRequest::UndoReset { starts: starts.offsets, is_trial: false }).unwrap();
+    assert_eq!(world.positions(), [("t".into(), 0, 200), ("t".into(), 1, 300)]);
 }
 
 #[test]
@@ -72,6 +93,7 @@ fn any_resets_and_undos_agree_with_a_model_across_failovers() {
                 let drawn: BTreeMap<_, _> = drawn.collect();
                 let offsets: Vec<_> =
                     drawn.iter().map(|(at, offset)| ("t", *at, *offset)).collect();
+                world.pass(seconds(30));
                 world.ask(by_tool(&offsets)).unwrap();
                 drawn.into_iter().map(|(at, offset)| (at, Some(offset))).collect()
             };
