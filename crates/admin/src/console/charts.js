@@ -12,7 +12,7 @@ const SPAN_MS_MAX = 300_000;
  * Samples closer than the minimum give erratic rates. The line has a gap between samples further apart than the
  * maximum.
  */
-const STEP_MS_MIN = 400;
+const STEP_MS_MIN = 1500;
 const STEP_MS_MAX = 15_000;
 
 /** @type {Map<string, Series>} */

@@ -36,11 +36,19 @@ const line = (label, text) => !!text && h("p.labelled", {}, muted(label), h("spa
 const about = (subject) =>
   /^node(\/|$)/.test(subject) ? link(shortPath(subject), "actors", { actor: subject }) : withNodeName(subject);
 
-/** @param {Partial<Explanation> & {reason: string, others?: number}} found */
-export function explanation({ subject = "", reason, sentence = "", since_ms, next, advice, others }) {
+/** @param {Partial<Explanation> & {reason: string, others?: number, node?: string}} found */
+export function explanation({ subject = "", reason, sentence = "", since_ms, next, advice, others, node }) {
   const state = badge(reason, WELL.includes(reason) ? "good" : undefined);
   const more = !!others && `and ${plural(others, "other component")}`;
-  const head = h("div.row", {}, state, about(subject), more, !!since_ms && muted(`for ${millis(since_ms)}`));
+  const head = h(
+    "div.row",
+    {},
+    state,
+    about(subject),
+    more,
+    !!node && h("strong", {}, `among the components of ${node}`),
+    !!since_ms && muted(`for ${millis(since_ms)}`),
+  );
   const lines = [line("Next", next && withCode(next)), line("Try", adviceOf(advice))];
   return h("div.finding", {}, head, h("p", {}, withCode(sentence)), lines);
 }

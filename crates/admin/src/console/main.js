@@ -41,7 +41,7 @@ import { badge, button, empty, heading, muted, problem } from "./widgets.js";
 
 const POLL_MS = 2000;
 const POLL_MENU_MS = 6000;
-/** The shorter poll interval for the live tail, and after the first response, because a rate needs two samples. */
+/** The shorter poll interval for the live tail. */
 const POLL_SOON_MS = 500;
 /** Each try of a denied page adds a line to the audit log, so the interval doubles up to this limit. */
 const POLL_DENIED_MS_MAX = 60_000;
@@ -117,7 +117,7 @@ async function load() {
   mine.isStale = mine.isLoading;
   if (mine.isLoading) return;
   clearTimeout(timer);
-  const isSoon = !mine.view || param("live");
+  const isSoon = param("live");
   mine.isLoading = true;
   if (mine.denials) denied.clear();
   /** @param {boolean} isLive */

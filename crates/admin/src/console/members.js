@@ -33,20 +33,21 @@ async function askEach(cluster, nodes, what, ask) {
 /**
  * Merges the open alerts about a node that does not respond, because each of the other nodes raises several. Only
  * `node_lost` keeps its advice, since the others advise commands at that node. Also merges those about a partition's open
- * transaction, which each replica raises.
+ * transaction or lost majority, which several nodes raise.
  * @type {(alerts: NodeAlert[], silent: number[]) => NodeAlert[]}
  */
 function merged(alerts, silent) {
   const subjects = silent.map((id) => `node ${id}`);
   /** @param {NodeAlert} one */
   const keyOf = (one) => {
-    if (one.kind === "open_transaction") return one.partition || one;
-    return subjects.includes(one.subject) ? one.subject : one;
+    if (one.kind === "open_transaction" && one.partition) return one.partition;
+    if (subjects.includes(one.subject)) return one.subject;
+    return one.kind === "no_majority" ? `${one.subject}: ${one.sentence}` : one;
   };
   const groups = Map.groupBy(alerts, (one) => (one.ended_ms ? one : keyOf(one)));
   return [...groups].map(([key, same]) => {
     if (typeof key !== "string") return key;
-    const first = same.find(({ kind }) => ["node_lost", "open_transaction"].includes(kind)) ?? {
+    const first = same.find(({ kind }) => ["node_lost", "open_transaction", "no_majority"].includes(kind)) ?? {
       ...same[0],
       advice: "duramen cluster status",
     };

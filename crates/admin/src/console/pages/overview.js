@@ -8,7 +8,7 @@ import { chart, rate, sample } from "../charts.js";
 import { h } from "../dom.js";
 import { alertOf, distinct, explanation, lostNodes, troubles } from "../explain.js";
 import { bytes, count, millis, percent, perSecond } from "../format.js";
-import { isHidden, isInternal, nodesUp } from "../gather.js";
+import { isHidden, isInternal, nodeName, nodesUp } from "../gather.js";
 import { allAlerts, allUsage, appendedInCluster } from "../members.js";
 import { lacks } from "../permissions.js";
 import { badge, card, empty, facts, firstOf, heading, link, muted, warnings } from "../widgets.js";
@@ -103,10 +103,12 @@ async function load(nodeMetrics) {
   const open = raised?.alerts.filter((alert) => !alert.ended_ms) ?? [];
   // The alert says the same, but only after a minute.
   const hasLostAlert = open.some(({ kind }) => kind === "node_lost");
+  const own = cluster.nodes.length > 1 ? nodeName(cluster, cluster.node) : undefined;
   const findings = () => [
     ...(status && !hasLostAlert ? lostNodes(status) : []),
     ...open.filter(({ severity }) => severity === "page").map(alertOf),
-    ...distinct(troubles(found)).map(explanation),
+    // An explanation counts only the replicas of the node that gives it.
+    ...distinct(troubles(found)).map((one) => explanation({ ...one, node: own })),
     ...open.filter(({ severity }) => severity !== "page").map(alertOf),
   ];
   const hasFindings = findings().length > 0;

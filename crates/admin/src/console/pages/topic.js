@@ -88,10 +88,8 @@ function partitions(cluster, topic, found, status) {
     const { lag, matched } = state?.replicas.find(({ node }) => node === id) ?? {};
     // A leader that has not heard from a follower since its election counts the whole log as missing there.
     if (lag && !matched) return badge(`${nodeName(cluster, id)}: position unknown`, "warn");
-    return badge(
-      nodeName(cluster, id) + (lag ? `: ${count(lag)} Raft ${lag === 1 ? "entry" : "entries"} behind` : ""),
-      (lag ?? 0) > ENTRIES_IN_FLIGHT ? "warn" : "",
-    );
+    if ((lag ?? 0) <= ENTRIES_IN_FLIGHT) return badge(nodeName(cluster, id), "");
+    return badge(`${nodeName(cluster, id)}: ${count(lag)} Raft entries behind`, "warn");
   };
   const list = table("Partitions", rows, {
     Partition: ({ partition }) => link(`${topic.name}/${partition}`, "records", { topic: topic.name, partition }),
