@@ -46,7 +46,7 @@ export function explanation({ subject = "", reason, sentence = "", since_ms, nex
     state,
     about(subject),
     more,
-    !!node && h("strong", {}, `among the components of ${node}`),
+    !!node && h("strong", {}, `as seen by ${node} alone`),
     !!since_ms && muted(`for ${millis(since_ms)}`),
   );
   const lines = [line("Next", next && withCode(next)), line("Try", adviceOf(advice))];

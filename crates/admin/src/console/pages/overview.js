@@ -61,14 +61,14 @@ function cachedMetrics() {
   };
 }
 
-/** @param {Parameters<typeof chart>[]} nodeCharts @param {{records: number, bytes: number}} appended in the cluster */
-function charts(nodeCharts, appended) {
-  /** @type {Parameters<typeof chart>[]} */
-  const all = [
-    ["Records appended in the cluster", rate(sample("cluster records", appended.records)), perSecond(count)],
-    ["Bytes appended in the cluster", rate(sample("cluster bytes", appended.bytes)), perSecond(bytes)],
-    ...nodeCharts,
-  ];
+/** @type {(appended: {records: number, bytes: number}) => Parameters<typeof chart>[]} */
+const sampleClusterCharts = (appended) => [
+  ["Records appended in the cluster", rate(sample("cluster records", appended.records)), perSecond(count)],
+  ["Bytes appended in the cluster", rate(sample("cluster bytes", appended.bytes)), perSecond(bytes)],
+];
+
+/** @param {Parameters<typeof chart>[]} all */
+function charts(all) {
   return () =>
     h(
       "div.charts",
@@ -97,7 +97,11 @@ async function load(nodeMetrics) {
     optional(call("Observe/Explain")),
     optional(allAlerts(cluster)),
     optional(nodeMetrics()),
-    allUsage(cluster),
+    // A sample gets its time when it is taken, so it must not wait for the other requests.
+    allUsage(cluster).then(({ responses, missing }) => ({
+      missing,
+      charts: sampleClusterCharts(appendedInCluster(responses)),
+    })),
   ]);
   const now = local?.sums;
   const open = raised?.alerts.filter((alert) => !alert.ended_ms) ?? [];
@@ -117,7 +121,7 @@ async function load(nodeMetrics) {
   const internal = new Set(listed?.topics.filter(isInternal).map(({ id }) => id));
   const topics = cluster.topics.filter(({ id }) => !internal.has(id));
   const isPartial = lacks("describe") || listed?.topics.some(({ name }) => isHidden(name));
-  const drawCharts = local && charts(local.charts, appendedInCluster(usage.responses));
+  const drawCharts = local && charts([...usage.charts, ...local.charts]);
   // A node that is down reports neither alerts nor usage. Show only one notice for it.
   const missing = raised?.missing.length ? raised.missing : now ? usage.missing : [];
   const isWell = status?.healthy && !hasFindings && !raised?.missing.length;
@@ -142,7 +146,7 @@ async function load(nodeMetrics) {
         "Stored here": bytes(now?.duramen_log_size_bytes),
         "Last backup": lastBackup(status),
         "Crashes here": now ? link(count(now[EXITS] ?? 0), "crashes") : "–",
-        Uptime: millis(now && Math.max(0, Date.now() - now.process_start_time_seconds * 1000)),
+        "Uptime here": millis(now && Math.max(0, Date.now() - now.process_start_time_seconds * 1000)),
       }),
     ),
     drawCharts?.() ?? card("", empty("Charts and diagnoses require the observe permission.")),

@@ -136,22 +136,34 @@ export function topic() {
     const { cluster, topic } = await findTopic(name);
     /** @type {string[]} */
     const unread = [];
-    const [{ found, records, size, end }, { lags, missing }, described, explained, status, defaults] =
-      await Promise.all([
-        partitionsOf(topic),
-        findLags(cluster),
-        call("Admin/DescribeTopic", { name }).catch(({ message }) => {
-          unread.push(`Details of the topic are missing: ${message}`);
-        }),
-        lacks("observe") ? undefined : optional(call("Observe/Explain")),
-        lacks("describe") ? undefined : optional(call("Admin/ClusterStatus")),
-        known ?? nodeDefaults(),
-      ]);
+    const [
+      {
+        found,
+        records,
+        series: [ends, kept, sizes],
+      },
+      { lags, missing },
+      described,
+      explained,
+      status,
+      defaults,
+    ] = await Promise.all([
+      // A sample gets its time when it is taken, so it must not wait for the other requests.
+      partitionsOf(topic).then(({ found, records, size, end }) => ({
+        found,
+        records,
+        series: Object.entries({ end, records, size }).map(([what, value]) => sample(`${what} ${topic.id}`, value)),
+      })),
+      findLags(cluster),
+      call("Admin/DescribeTopic", { name }).catch(({ message }) => {
+        unread.push(`Details of the topic are missing: ${message}`);
+      }),
+      lacks("observe") ? undefined : optional(call("Observe/Explain")),
+      lacks("describe") ? undefined : optional(call("Admin/ClusterStatus")),
+      known ?? nodeDefaults(),
+    ]);
     known = defaults;
     const waits = troubles(explained).filter(({ subject }) => subject.startsWith(`node/partitions/${name}/`));
-    const [ends, kept, sizes] = Object.entries({ end, records, size }).map(([what, value]) =>
-      sample(`${what} ${topic.id}`, value),
-    );
     const readers = lags.filter((lag) => lag.topic === name);
     const settings = settingsOf(described ?? undefined);
     const retention = settings.has("internal") ? {} : retentionOf(settings, defaults);
@@ -182,6 +194,7 @@ export function topic() {
           ),
           lacks("admin") &&
             footnote("Only the groups that you may describe are listed, and only if you may consume the topic."),
+          readers.length > 0 && footnote("Lag can be up to 10 s old."),
           missing.map(footnote),
         ),
       !!described &&
