@@ -14,6 +14,7 @@ const SPAN_MS_MAX = 300_000;
  */
 const STEP_MS_MIN = 1500;
 const STEP_MS_MAX = 15_000;
+const GATHERING_MS_MAX = 1000;
 
 /** @type {Map<string, Series>} */
 const seen = new Map();
@@ -21,11 +22,13 @@ const seen = new Map();
 let pointer;
 
 /**
- * Adds a value to the series of this name, and returns the series.
- * @type {(name: string, value: number | undefined) => Series}
+ * Adds a value to the series of this name, and returns the series. A counter that several nodes report needs `askedAt`: if
+ * one of them was slow, the others' parts are outdated, and the value counts as unknown.
+ * @type {(name: string, value: number | undefined, askedAt?: number) => Series}
  */
-export function sample(name, value) {
+export function sample(name, reported, askedAt = Infinity) {
   const at = performance.now();
+  const value = at - askedAt > GATHERING_MS_MAX ? undefined : reported;
   const series = (seen.get(name) ?? []).filter((point) => point.at > at - SPAN_MS_MAX);
   if (at - (series.at(-1)?.at ?? -Infinity) >= STEP_MS_MIN) series.push({ at, value: value ?? NaN });
   seen.set(name, series);

@@ -46,7 +46,7 @@ export function explanation({ subject = "", reason, sentence = "", since_ms, nex
     state,
     about(subject),
     more,
-    !!node && h("strong", {}, `as seen by ${node} alone`),
+    !!node && h("strong", {}, `in ${node}'s view`),
     !!since_ms && muted(`for ${millis(since_ms)}`),
   );
   const lines = [line("Next", next && withCode(next)), line("Try", adviceOf(advice))];

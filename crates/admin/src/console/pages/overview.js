@@ -61,10 +61,10 @@ function cachedMetrics() {
   };
 }
 
-/** @type {(appended: {records: number, bytes: number}) => Parameters<typeof chart>[]} */
-const sampleClusterCharts = (appended) => [
-  ["Records appended in the cluster", rate(sample("cluster records", appended.records)), perSecond(count)],
-  ["Bytes appended in the cluster", rate(sample("cluster bytes", appended.bytes)), perSecond(bytes)],
+/** @type {(appended: {records: number, bytes: number}, askedAt: number) => Parameters<typeof chart>[]} */
+const sampleClusterCharts = (appended, askedAt) => [
+  ["Records appended in the cluster", rate(sample("cluster records", appended.records, askedAt)), perSecond(count)],
+  ["Bytes appended in the cluster", rate(sample("cluster bytes", appended.bytes, askedAt)), perSecond(bytes)],
 ];
 
 /** @param {Parameters<typeof chart>[]} all */
@@ -92,6 +92,7 @@ export function overview() {
 /** @param {ReturnType<typeof cachedMetrics>} nodeMetrics */
 async function load(nodeMetrics) {
   const cluster = await call("Log/Metadata");
+  const askedAt = performance.now();
   const [status, found, raised, local, usage] = await Promise.all([
     optional(call("Admin/ClusterStatus")),
     optional(call("Observe/Explain")),
@@ -100,7 +101,7 @@ async function load(nodeMetrics) {
     // A sample gets its time when it is taken, so it must not wait for the other requests.
     allUsage(cluster).then(({ responses, missing }) => ({
       missing,
-      charts: sampleClusterCharts(appendedInCluster(responses)),
+      charts: sampleClusterCharts(appendedInCluster(responses), askedAt),
     })),
   ]);
   const now = local?.sums;

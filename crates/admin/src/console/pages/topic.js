@@ -136,6 +136,7 @@ export function topic() {
     const { cluster, topic } = await findTopic(name);
     /** @type {string[]} */
     const unread = [];
+    const askedAt = performance.now();
     const [
       {
         found,
@@ -152,7 +153,9 @@ export function topic() {
       partitionsOf(topic).then(({ found, records, size, end }) => ({
         found,
         records,
-        series: Object.entries({ end, records, size }).map(([what, value]) => sample(`${what} ${topic.id}`, value)),
+        series: Object.entries({ end, records, size }).map(([what, value]) =>
+          sample(`${what} ${topic.id}`, value, what === "end" ? askedAt : undefined),
+        ),
       })),
       findLags(cluster),
       call("Admin/DescribeTopic", { name }).catch(({ message }) => {

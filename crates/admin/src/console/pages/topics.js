@@ -33,6 +33,7 @@ const ROWS = 20;
 
 /** @param {MetadataTopic} topic @param {boolean} mayDescribe */
 async function rowOf(topic, mayDescribe) {
+  const askedAt = performance.now();
   const { found, local, records, size, end } = mayDescribe
     ? await partitionsOf(topic)
     : { found: new Map(), local: [] };
@@ -40,7 +41,7 @@ async function rowOf(topic, mayDescribe) {
   const isLed = topic.partitions.every(({ leader }) => leader);
   const state = !isLed ? "no_leader" : (faulty ?? (!mayDescribe ? "" : end === undefined ? "unknown" : "serving"));
   const localFault = local.map((replica) => replica.state).find((own) => own !== "serving" && own !== state);
-  return { ...topic, records, size, state, localFault, rates: rate(sample(`end ${topic.id}`, end)) };
+  return { ...topic, records, size, state, localFault, rates: rate(sample(`end ${topic.id}`, end, askedAt)) };
 }
 
 /** @type {Page} */
