@@ -42,6 +42,7 @@ fn frontend(context: &FrontendDeps, backend: NodeBackend) -> HttpFrontend {
     let reports = Some(Arc::new(NodeJsonReportSource {
         settings: Arc::clone(&context.settings),
         loaded_settings: Arc::clone(&context.loaded_settings),
+        directory: directory.clone(),
     }) as _);
     let schemas = context.admin.schemas.clone();
     let admin = Arc::new(AdminRouteDependencies { directory, schemas, reports });

@@ -1,7 +1,8 @@
-//! The node's settings and crash reports as JSON, for the HTTP port.
+//! The node's settings, crash reports and registered services as JSON, for the HTTP port.
 
 use arc_swap::ArcSwapOption;
 use duramen_admin::http::{NodeReportKind, NodeReportSource};
+use duramen_api::directory::{DirectoryApi, RegisteredServiceAddress};
 use duramen_model::with_causes;
 use duramen_ops::crash::{self, CrashFileError};
 use duramen_ops::settings::fields::FIELDS;
@@ -14,6 +15,7 @@ pub(crate) struct NodeJsonReportSource {
     pub settings: Arc<Settings>,
     /// The current settings with their origins, once `Node::show_settings` has been called.
     pub loaded_settings: Arc<ArcSwapOption<Loaded>>,
+    pub directory: Option<Arc<dyn DirectoryApi>>,
 }
 
 impl NodeJsonReportSource {
@@ -32,6 +34,14 @@ impl NodeJsonReportSource {
         });
         shown.collect()
     }
+
+    fn services(&self) -> Value {
+        let all = self.directory.iter().flat_map(|directory| directory.list());
+        let shown = all.map(|RegisteredServiceAddress { service, address, left }| {
+            json!({"name": service, "address": address, "ends_in_ms": left.as_millis() as u64})
+        });
+        shown.collect()
+    }
 }
 
 impl NodeReportSource for NodeJsonReportSource {
@@ -39,6 +49,7 @@ impl NodeReportSource for NodeJsonReportSource {
         let crashes = crash::directory(&self.settings.data_dir);
         let value = match report {
             NodeReportKind::Settings => json!({"settings": self.settings()}),
+            NodeReportKind::Services => json!({"services": self.services()}),
             NodeReportKind::Crashes => {
                 json!({"crashes": crash::list(&crashes).map_err(crash_file_io_error)?})
             }

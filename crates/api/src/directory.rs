@@ -60,6 +60,9 @@ pub trait DirectoryApi: fmt::Debug + Send + Sync {
 
     /// Returns the addresses of a service, or `None` if this node has no copy of the registrations.
     fn find(&self, service: &str) -> Option<Vec<SocketAddr>>;
+
+    /// All registrations that this node knows.
+    fn list(&self) -> Vec<RegisteredServiceAddress>;
 }
 
 /// The reason why a directory request failed.

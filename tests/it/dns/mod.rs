@@ -448,6 +448,10 @@ fn every_node_lists_and_deregisters_services() {
         assert_eq!(service(at, &["list", "web"]), [three]);
         assert_eq!(service(at, &["deregister", "web"]), [three]);
         assert_eq!(service(at, &["deregister", "web2"]), [other]);
+        for (_, node) in cluster.nodes() {
+            let known = || http(&node.http_addr().to_string(), "GET", "/observe/services", "").1;
+            until("each node's copy is empty", || known().trim() == r#"{"services":[]}"#);
+        }
     }
 }
 

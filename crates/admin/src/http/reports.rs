@@ -1,4 +1,4 @@
-//! The JSON reports below `/observe/` that only the HTTP port offers: settings and crash reports.
+//! The JSON reports below `/observe/` that only the HTTP port offers: settings, crash reports and registered services.
 
 use super::AdminHttpState;
 use axum::extract::State;
@@ -17,6 +17,8 @@ pub enum NodeReportKind {
     Crashes,
     /// The crash report with the given name.
     Crash(String),
+    /// The addresses of registered services.
+    Services,
 }
 
 /// Generates reports about the node.
@@ -28,11 +30,12 @@ pub trait NodeReportSource: Send + Sync {
     fn json(&self, report: NodeReportKind) -> io::Result<String>;
 }
 
-/// Serves `/observe/settings` and `/observe/crashes[/NAME]`.
+/// Serves `/observe/settings`, `/observe/crashes[/NAME]` and `/observe/services`.
 pub(super) async fn serve(State(app): State<Arc<AdminHttpState>>, uri: Uri) -> Response {
     let report = match uri.path() {
         "/observe/settings" => Some(NodeReportKind::Settings),
         "/observe/crashes" => Some(NodeReportKind::Crashes),
+        "/observe/services" => Some(NodeReportKind::Services),
         path => {
             path.strip_prefix("/observe/crashes/").map(|name| NodeReportKind::Crash(name.into()))
         }

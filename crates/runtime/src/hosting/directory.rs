@@ -6,7 +6,8 @@ use crate::replicas::topics::NodeTopicService;
 use crate::tree::task;
 use duramen_api::confirmed_catalogue::ConfirmedCatalogue;
 use duramen_api::directory::{
-    DIRECTORY_TOPIC, DirectoryApi, DirectoryResult, ServiceDirectoryError, ServiceDiscoveryRequest,
+    DIRECTORY_TOPIC, DirectoryApi, DirectoryResult, RegisteredServiceAddress,
+    ServiceDirectoryError, ServiceDiscoveryRequest,
 };
 use duramen_api::partition::PartitionState;
 use duramen_api::topics::TopicsApi;
@@ -140,5 +141,9 @@ impl DirectoryApi for ServiceDirectoryHandle {
             return None;
         }
         Some(self.registrations.find(service, self.clock.wall()))
+    }
+
+    fn list(&self) -> Vec<RegisteredServiceAddress> {
+        self.registrations.list(None, self.clock.wall())
     }
 }
