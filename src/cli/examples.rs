@@ -8,8 +8,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     (
         "",
         "\
-  duramen                                    a node, with data in ./duramen-data
-  echo 'hello, log' | duramen produce log    in another terminal
+  echo 'hello, log' | duramen produce log    while `duramen` runs a node
   duramen consume log",
     ),
     (

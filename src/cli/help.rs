@@ -16,13 +16,15 @@ const GROUPS: &[(&str, &[&str])] = &[
         "Operations",
         &["cluster", "node", "partition", "config", "backup", "restore", "recover", "mirror"],
     ),
-    ("Sharing a cluster", &["apply", "export", "limit", "clients", "quota"]),
-    ("Security", &["tls", "user", "token", "acl", "audit"]),
+    (
+        "Security and teams",
+        &["tls", "user", "token", "acl", "audit", "apply", "export", "limit", "quota"],
+    ),
     (
         "Troubleshooting and testing",
         &[
-            "alerts", "log", "ps", "top", "tap", "actor", "crash", "segment", "bench", "fault",
-            "dns",
+            "alerts", "clients", "log", "ps", "top", "tap", "actor", "crash", "segment", "bench",
+            "fault", "dns",
         ],
     ),
     ("Other commands", &["edge", "mcp", "getservers", "completions", "man", "version", "help"]),

@@ -39,10 +39,9 @@ use std::process::ExitCode;
 #[command(args_conflicts_with_subcommands = true, args_override_self = true)]
 #[command(override_usage = "duramen [COMMAND] [--help] [--version]")]
 #[command(
-    after_help = "Exit codes: 0 ok, 1 failed while running, 2 wrong usage, 3 drift, 64 bad input, \
-                  65 conflict, 66 no such key, 69 node unreachable, 73 data directory in use or cannot be \
-                  created, 74 input or output failed, 75 try again, 77 not permitted, 78 configuration, \
-                  130 and 143 a signal."
+    after_help = "Exit codes: 0 ok, 1 failed, 2 wrong usage, 3 drift, 64 bad input, 65 conflict, \
+                  66 no such key, 69 node unreachable, 73 unusable data directory, 74 I/O error, \
+                  75 try again, 77 not permitted, 78 configuration, 130 and 143 a signal."
 )]
 struct Cli {
     #[command(subcommand)]
@@ -168,7 +167,7 @@ enum Command {
     Acl(acl::AclArgs),
     /// Add, list and delete password-authenticated users.
     User(user::UserArgs),
-    /// Limit the bytes per second of users and of replica copies.
+    /// Limit the traffic of users, client ids and replica copies.
     Quota(quota::QuotaArgs),
     /// Limit the topics that a prefix of names may have.
     Limit(limit::LimitArgs),

@@ -42,7 +42,9 @@ impl ClusterClient {
             let refreshed = self.try_refresh(Some(topic)).await;
             let count = self.routes().partitions(topic);
             let error = match refreshed {
-                Ok(false) if count.is_none() => not_known(topic),
+                Ok(false) if count.is_none() => {
+                    ClientError::Refused(Refusal::new(Code::Unavailable, "retry a little later"))
+                }
                 Err(error) if count.is_none() && error.class() == ErrorClass::Retryable => error,
                 _ => return Ok(count),
             };
@@ -53,6 +55,13 @@ impl ClusterClient {
                     ClientError::Lost { address, source } => {
                         ClientError::Unavailable { address, source }
                     }
+                    ClientError::Refused(refusal) => ClientError::Refused(Refusal {
+                        message: format!(
+                            "no node knows yet how many partitions {topic} has: {}",
+                            refusal.message
+                        ),
+                        ..refusal
+                    }),
                     error => error,
                 });
             }
@@ -60,11 +69,4 @@ impl ClusterClient {
             failures = failures.saturating_add(1);
         }
     }
-}
-
-fn not_known(topic: &str) -> ClientError {
-    ClientError::Refused(Refusal::new(
-        Code::Unavailable,
-        format!("no node knows yet how many partitions {topic} has: retry a little later"),
-    ))
 }

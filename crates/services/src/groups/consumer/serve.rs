@@ -96,6 +96,8 @@ impl ConsumerGroupWithOffsets {
             Some(consumers) => consumers.heartbeat(heartbeat, client, step)?,
             None => {
                 if let Some(client) = client.filter(|_| heartbeat.epoch == JOINS) {
+                    // The joiner's own subscription comes first, as in a group of either type.
+                    super::ConsumerGroupState::default().authorize_heartbeat(heartbeat, client)?;
                     self.check_members(self.members.values(), client)?;
                 }
                 let mut new = match self.to_consumers(step) {
