@@ -16,7 +16,7 @@ test.describe("on three nodes", () => {
     await cluster.open(page, "topics", "team", "shop consume");
     const pages = ["Overview", "Topics", "Schemas", "Groups", "Transactions", "Queues"];
     await expect(page.getByLabel("Pages").getByRole("link")).toHaveText(pages);
-    await sees(/Your permissions hide 9 pages.*1 topic that you may use.*shop\s+needs describe/s);
+    await sees(/Your permissions hide 10 pages.*1 topic that you may use.*shop\s+needs describe/s);
     await look(page, "team-topics");
     await follow("shop");
     await follow("Partitions");

@@ -94,6 +94,8 @@ fn assert_services_are_kept(node: &Binary, fixture: &Path) {
     assert_eq!(ask(node, &["get", "counters", "hits"]), b"7\n");
     let mut quotas = file(fixture, "quotas.json");
     quotas["copy_bytes_per_second"] = serde_json::Value::Null;
+    quotas["quotas"][0]["client_id"] = "".into();
+    quotas["quotas"][0]["requests_per_second"] = serde_json::Value::Null;
     assert_eq!(lines(&ask(node, &["quota", "list", "--json"]))[0], quotas);
     let workers = lines(&ask(node, &["group", "describe", "workers", "--json"])).remove(0);
     assert_eq!(workers["partitions"][0]["position"], 1, "{workers}");

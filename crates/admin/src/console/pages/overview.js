@@ -6,7 +6,7 @@
 import { call, optional, send } from "../api.js";
 import { chart, rate, sample } from "../charts.js";
 import { h } from "../dom.js";
-import { alertOf, distinct, explanation, lostNodes, troubles } from "../explain.js";
+import { alertOf, distinct, explanation, lostNodes, pagesFirst, troubles } from "../explain.js";
 import { bytes, count, millis, percent, perSecond } from "../format.js";
 import { isHidden, isInternal, nodeName, nodesUp } from "../gather.js";
 import { allAlerts, allUsage, appendedInCluster } from "../members.js";
@@ -77,6 +77,9 @@ function charts(all) {
     );
 }
 
+/** A lost node is the cause of most other findings. @param {{kind: string, severity: string}} alert */
+const isUrgent = ({ kind, severity }) => severity === "page" || kind === "node_lost";
+
 /** @param {ClusterStatus} [status] */
 function lastBackup(status) {
   if (!status) return "–";
@@ -111,10 +114,10 @@ async function load(nodeMetrics) {
   const own = cluster.nodes.length > 1 ? nodeName(cluster, cluster.node) : undefined;
   const findings = () => [
     ...(status && !hasLostAlert ? lostNodes(status) : []),
-    ...open.filter(({ severity }) => severity === "page").map(alertOf),
+    ...pagesFirst(open.filter(isUrgent)).map(alertOf),
     // An explanation counts only the replicas of the node that gives it.
     ...distinct(troubles(found)).map((one) => explanation({ ...one, node: own })),
-    ...open.filter(({ severity }) => severity !== "page").map(alertOf),
+    ...open.filter((alert) => !isUrgent(alert)).map(alertOf),
   ];
   const hasFindings = findings().length > 0;
   const me = status?.nodes.find(({ id }) => id === status.node);
