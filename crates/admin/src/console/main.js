@@ -67,10 +67,11 @@ const MENU = [
 ];
 
 /**
- * The entries that open only with a cluster-wide permission. Any one of those listed is enough.
+ * The entries that open only with a certain permission. Any one of those listed is enough.
  * @type {Record<string, Permission[]>}
  */
 const NEEDS = {
+  Services: ["services"],
   Cluster: ["describe"],
   Clients: ["observe"],
   Users: ["describe", "admin"],
