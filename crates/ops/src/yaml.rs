@@ -1,7 +1,7 @@
 //! Reads hand-written YAML, with errors that name a line and never quote one, because files can hold secrets.
 
 use serde::de::DeserializeOwned;
-use serde_saphyr::{MessageFormatter, UserMessageFormatter};
+use serde_saphyr::{Error, MessageFormatter, UserMessageFormatter};
 
 /// The maximum number of nodes in a file, after aliases are expanded. A manifest of the largest cluster has fewer.
 const NODES_MAX: usize = 500_000;
@@ -24,11 +24,18 @@ pub fn read_documents<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, YamlErr
         budget: serde_saphyr::budget! { max_nodes: NODES_MAX, enforce_alias_anchor_ratio: false },
         with_snippet: false,
         strict_booleans: true,
+        // Templates often quote every value.
+        coerce_quoted_scalars: true,
         reject_unsupported_tags: true,
     };
     serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
         let line = error.location().map_or(1, |at| at.line().max(1) as usize);
-        let message = UserMessageFormatter.format_message(&error).into_owned();
+        let message = match error.original_error() {
+            Error::InvalidScalar { ty: "u32" | "u64", .. } => {
+                "this is not a count, or too large: write a whole number without a unit".into()
+            }
+            _ => UserMessageFormatter.format_message(&error).into_owned(),
+        };
         YamlError { line, message: message + invisible_character_hint(text, line).as_str() }
     })
 }

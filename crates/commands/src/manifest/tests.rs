@@ -38,6 +38,12 @@ fn names_and_values_are_taken_as_written() {
 }
 
 #[test]
+fn numbers_and_booleans_may_be_quoted() {
+    let text = "topics:\n  a: {partitions: '3'}\nlimits:\n  a*: {deletion_protection: 'true'}\n";
+    assert_eq!(manifest(text), manifest(&text.replace('\'', "")));
+}
+
+#[test]
 fn documents_and_anchors_work_as_in_other_yaml() {
     let text = "topics:\n  a: &usual {partitions: 3, settings: {cleanup: compact}}\n  b:\n    <<: *usual\n    \
                 partitions: 5\n---\n---\nacls:\n  - {subject: ada, object: a, actions: 'produce, consume'}\n";
@@ -72,7 +78,9 @@ fn each_mistake_is_reported_with_its_line() {
         ("topics:\n  a:\n  b:\n  a:\n", 4, "duplicate"),
         ("topics:\n  a:\ntopics:\n  b:\n", 3, "duplicate"),
         ("topics:\n  a:\n    partitions: 0\n", 3, "at least 1"),
-        ("topics:\n  a:\n    partitions: 1.5\n", 3, ""),
+        ("topics:\n  a:\n    partitions: 1.5\n", 3, "whole number"),
+        ("topics:\n  a:\n    partitions: ''\n", 3, "whole number"),
+        ("quotas:\n  a: {requests: 10k}\n", 2, "whole number"),
         ("topics:\n  a:\n    partitions:\n", 3, "no value"),
         ("quotas:\n  a: {write_bytes: 1MiB, read_bytes: }\n", 2, "no value"),
         ("topics:\n  a:\n    settings:\n      cleanup.policy:\n", 4, "no value"),
