@@ -10,7 +10,7 @@ import { redraw } from "./route.js";
 const SPAN_MS_MAX = 300_000;
 /**
  * Samples closer than the minimum give erratic rates. The line has a gap between samples further apart than the
- * maximum.
+ * maximum, and at each unknown value.
  */
 const STEP_MS_MIN = 1500;
 const STEP_MS_MAX = 15_000;
@@ -49,12 +49,13 @@ export const rate = (counter) =>
 function plot(series) {
   const end = series.at(-1)?.at ?? 0;
   const span = end - (series[0]?.at ?? 0) || 1000;
-  const points = series.filter(({ value }) => Number.isFinite(value));
-  const peak = Math.max(0, ...points.map(({ value }) => value));
+  const peak = Math.max(0, ...series.map(({ value }) => value).filter(Number.isFinite));
   /** @type {number[][][]} */
   const runs = [];
-  for (const [index, { at, value }] of points.entries()) {
-    if (index === 0 || at - points[index - 1].at > STEP_MS_MAX) runs.push([]);
+  for (const [index, { at, value }] of series.entries()) {
+    if (!Number.isFinite(value)) continue;
+    const before = series[index - 1];
+    if (!Number.isFinite(before?.value) || at - before.at > STEP_MS_MAX) runs.push([]);
     runs.at(-1)?.push([100 - ((end - at) / span) * 100, 100 - (value / (peak || 1)) * 90]);
   }
   const area = runs.map((run) => `M${run[0][0]},100L${run.join(" ")}V100Z`).join("");

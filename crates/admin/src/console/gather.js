@@ -8,6 +8,7 @@ import { CODE, call, optional, Refusal, stream } from "./api.js";
  */
 const LAG_GROUPS_MAX = 50;
 const LAG_KEPT_MS = 10_000;
+export const LAG_AGE = `Lag can be up to ${LAG_KEPT_MS / 1000} s old.`;
 const OFFSETS_TOPIC = "__consumer_offsets";
 const AUDIT_TOPIC = "_audit";
 

@@ -9,7 +9,17 @@ import { bar, chart, rate, sample } from "../charts.js";
 import { h } from "../dom.js";
 import { explanation, troubles } from "../explain.js";
 import { bytes, count, exactTime, perSecond, plural, sum } from "../format.js";
-import { findTopic, isCurrent, lagByTopic, leads, nodeName, partitionsOf, replicaProblem, stateOf } from "../gather.js";
+import {
+  findTopic,
+  isCurrent,
+  LAG_AGE,
+  lagByTopic,
+  leads,
+  nodeName,
+  partitionsOf,
+  replicaProblem,
+  stateOf,
+} from "../gather.js";
 import { lacks } from "../permissions.js";
 import { produce } from "../produce.js";
 import { href, pageName, param } from "../route.js";
@@ -197,7 +207,7 @@ export function topic() {
           ),
           lacks("admin") &&
             footnote("Only the groups that you may describe are listed, and only if you may consume the topic."),
-          readers.length > 0 && footnote("Lag can be up to 10 s old."),
+          readers.length > 0 && footnote(LAG_AGE),
           missing.map(footnote),
         ),
       !!described &&

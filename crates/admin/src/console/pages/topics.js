@@ -6,7 +6,7 @@
 import { call, optional } from "../api.js";
 import { bar, rate, sample, spark } from "../charts.js";
 import { bytes, count, plural, sum } from "../format.js";
-import { isInternal, lagByTopic, partitionsOf, stateOf } from "../gather.js";
+import { isInternal, LAG_AGE, lagByTopic, partitionsOf, stateOf } from "../gather.js";
 import { lacks } from "../permissions.js";
 import { param } from "../route.js";
 import { createTopic } from "../topic-actions.js";
@@ -66,6 +66,7 @@ export function topics() {
     const notes = [
       ...(rows.some(({ state }) => !state) ? ["A topic's state, offsets and size need `describe` on it."] : []),
       "A topic can have far fewer records than offsets: restores, compaction and transactions leave holes.",
+      ...(lags.length > 0 ? [LAG_AGE] : []),
       ...(lacks("admin")
         ? ["The lag covers only the groups that you may describe, in topics that you may consume."]
         : []),

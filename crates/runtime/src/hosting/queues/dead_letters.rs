@@ -68,7 +68,7 @@ impl DeadLetterTracker {
             subject: ProblemSubject::Queue(queue.into()),
             since: None,
             sentence: format!(
-                "{queue} has new dead letters; the shards that this node leads hold {count}"
+                "{queue} has new dead letters; the shards that the reporting node leads hold {count}"
             ),
             advice: format!("duramen explain queue {}", quoted(queue)),
         });
