@@ -65,8 +65,8 @@ class Node:
         self.process.wait()
 
 
-def start_secured(duramen: str, directory: Path, stack: ExitStack, count: int = 3) -> list[Node]:
-    """Nodes with TLS and access control. The certificates are in `tls`."""
+def start_secured(duramen: str, directory: Path, stack: ExitStack, count: int = 3, toml: str = "") -> list[Node]:
+    """Nodes with TLS, access control and the further settings in `toml`. The certificates are in `tls`."""
     tls = directory / "tls"
     subprocess.run([duramen, "tls", "init", f"--dir={tls}", "--node-name=n1"], capture_output=True, check=True)
     nodes: list[Node] = []
@@ -74,7 +74,7 @@ def start_secured(duramen: str, directory: Path, stack: ExitStack, count: int = 
         if number > 1:
             subprocess.run([duramen, "tls", "node", f"n{number}", f"--dir={tls}"], capture_output=True, check=True)
         settings = directory / f"n{number}.toml"
-        settings.write_text(SECURED % (tls / f"nodes/n{number}" if number > 1 else tls, "5a" * 32))
+        settings.write_text(SECURED % (tls / f"nodes/n{number}" if number > 1 else tls, "5a" * 32) + toml)
         nodes.append(Node(duramen, directory, number, nodes[0] if nodes else None, f"--config={settings}"))
         stack.callback(nodes[-1].kill)
     return nodes

@@ -52,6 +52,22 @@ check_costs() { # [ROW…]
   PYTHONPATH=$PYTHONPATH:$trials python3 -m costs "$duramen" "$load" "$baseline" "$@"
 }
 
+# The cost of everyday operations at one size and at ten times that size; `--help` lists what grows. Takes ten minutes,
+# and needs Linux. Run it on a quiet machine.
+check_scaling() { # [DIMENSION…]
+  python_tools
+  unset_duramen_variables
+  PYTHONPATH=$PYTHONPATH:$trials python -m scaling "$duramen" "$@"
+}
+
+# On four nodes with TLS: the time to apply large manifests, and finding and slowing one client among 500 connections.
+# Takes three minutes. Run it on a quiet machine.
+check_teams() {
+  python_tools
+  unset_duramen_variables
+  python $trials/teams.py "$duramen"
+}
+
 # Compares the failover time of busy, rarely written and idle partitions with an earlier build. Takes six minutes,
 # and needs permission to ptrace its own nodes.
 check_failover() { # BEFORE [--rounds N] [--faults NAME...]

@@ -1,5 +1,6 @@
 """Kafka Streams counts exactly once while nodes are killed, and restores its state from a compacted changelog."""
 
+import subprocess
 import threading
 from collections import defaultdict
 from collections.abc import Callable
@@ -66,6 +67,12 @@ def run(cluster: Cluster, java: Java) -> str:
     tally = java.start("Tally", topics.brokers, "first-state")
     with numbers:
         catch_up(numbers, tally, "at the start")
+        manifest = java.directory / "cluster.yaml"
+        export = [cluster.duramen, "export", f"--addr={cluster.addresses('rpc')}"]
+        manifest.write_bytes(subprocess.run(export, stdout=subprocess.PIPE, check=True).stdout)
+        assert CHANGELOG in manifest.read_text()
+        assert not ask(cluster, "apply", "-f", str(manifest), "--prune")["steps"]
+        catch_up(numbers, tally, "after an export was applied")
         for role, find in victims.items():
             node = find()
             node.kill()

@@ -1,0 +1,1 @@
+"""The cost of everyday operations at one size and at ten times that size."""
