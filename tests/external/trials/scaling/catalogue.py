@@ -26,7 +26,7 @@ def results(futures: dict[Any, Future[Any]]) -> list[Any]:
 
 
 def monitoring(cluster: SecuredCluster) -> Iterator[Operation]:
-    yield from commands(cluster, "cluster status", "cluster health", "explain")
+    yield from commands(cluster, "cluster status", "cluster health", "explain node")
     yield from pages(cluster, "/metrics", "/readyz")
 
 
@@ -100,12 +100,12 @@ def with_acls(cluster: SecuredCluster, count: int) -> Iterator[Operation]:
     every: Any = None
     kinds = ResourcePatternType.ANY, every, every, AclOperation.ANY, AclPermissionType.ANY
     everything = AclBindingFilter(ResourceType.ANY, every, *kinds)
-    cluster.run("acl add app cluster Describe")
-    yield Operation("list ACLs", "Kafka", lambda: cluster.admin.describe_acls(everything).result())
     yield from commands(cluster, "acl list", "acl test app consume topic0", "export")
     yield Operation("apply --check", "command", lambda: cluster.apply(acls_manifest(count), "--check"))
     yield Operation("add and remove an ACL", "command", add_and_remove)
     yield from one_record(cluster, "log")
+    cluster.run("acl add app * admin")
+    yield Operation("list ACLs", "Kafka", lambda: cluster.admin.describe_acls(everything).result())
 
 
 PARTITIONS = Dimension(500, add_partitions, with_partitions)

@@ -66,7 +66,7 @@ def add_messages(cluster: SecuredCluster, count: int) -> None:
 def with_messages(cluster: SecuredCluster, _: int) -> Iterator[Operation]:
     def over_http() -> None:
         cluster.http("/message/enqueue", QUEUE)
-        (message,) = json.loads(cluster.http("/message/dequeue", QUEUE))["messages"]
+        (message,) = json.loads(cluster.http("/message/dequeue", QUEUE | {"limit": 1}))["messages"]
         cluster.http("/message/ack", [{"id": message["id"], "attempt": message["attempt"], "ack": True}])
 
     def by_commands() -> None:
