@@ -188,11 +188,21 @@ test("the console shows the whole cluster, and names the nodes that it cannot re
   nodes.run("topic create far --replication-factor 1 --partitions 3");
   const led = () => JSON.parse(nodes.run("topic describe far --json")).partitions;
   const { partition } = led().find((/** @type {{replicas: {node: number}[]}} */ one) => one.replicas[0].node === 2);
-  const peak = page.locator("figure", { hasText: "Records appended in the cluster" }).getByText(/^peak/);
+  const chart = page.locator("figure", { hasText: "Records appended in the cluster" });
+  const peak = chart.getByText(/^peak/);
   await expect(async () => {
     await nodes.append("far", partition, [{ value: "stored only at n2" }]);
     await expect(peak).toBeVisible({ timeout: 3000 });
   }).toPass();
+
+  // Without a leader's counters, the other nodes' rate is not the cluster's.
+  await page.route("**/Usage", (route) =>
+    route.request().headers()["duramen-node"] === "2" ? route.abort() : route.continue(),
+  );
+  await sees("The throughput of n2 could not be read");
+  await expect(chart.locator("strong")).toHaveText("–");
+  await page.unrouteAll({ behavior: "wait" });
+  await expect(chart.locator("strong")).toContainText("/s");
 
   for (const process of nodes.processes.splice(1)) process.kill("SIGKILL");
   await sees("The alerts of n3 could not be read");

@@ -107,15 +107,21 @@ const appended = { records: 0, bytes: 0 };
 
 /**
  * Adds what the members have appended since the last poll to a total, and returns that. A plain sum of their counters
- * would jump whenever a member becomes unreachable or returns.
+ * would jump whenever a member becomes unreachable or returns. The total is unknown at a member's return, and while a
+ * member that may lead a partition does not respond.
+ * @param {MetadataResponse} cluster
  * @param {Map<number, UsageResponse>} current
  */
-export function appendedInCluster(current) {
+export function appendedInCluster(cluster, current) {
+  const leaders = cluster.topics.flatMap(({ partitions }) => partitions.map(({ leader }) => leader));
+  const hasNewMember = previous.size > 0 && [...current.keys()].some((node) => !previous.has(node));
+  const isComplete =
+    !hasNewMember && (current.size === cluster.nodes.length || leaders.every((node) => current.has(node)));
   for (const [node, now] of current) {
     const before = previous.get(node) ?? now;
     appended.records += Math.max(0, now.appended_records - before.appended_records);
     appended.bytes += Math.max(0, now.appended_bytes - before.appended_bytes);
   }
   previous = current;
-  return { ...appended };
+  return isComplete ? { ...appended } : undefined;
 }

@@ -61,10 +61,10 @@ function cachedMetrics() {
   };
 }
 
-/** @type {(appended: {records: number, bytes: number}, askedAt: number) => Parameters<typeof chart>[]} */
+/** @type {(appended: {records: number, bytes: number} | undefined, askedAt: number) => Parameters<typeof chart>[]} */
 const sampleClusterCharts = (appended, askedAt) => [
-  ["Records appended in the cluster", rate(sample("cluster records", appended.records, askedAt)), perSecond(count)],
-  ["Bytes appended in the cluster", rate(sample("cluster bytes", appended.bytes, askedAt)), perSecond(bytes)],
+  ["Records appended in the cluster", rate(sample("cluster records", appended?.records, askedAt)), perSecond(count)],
+  ["Bytes appended in the cluster", rate(sample("cluster bytes", appended?.bytes, askedAt)), perSecond(bytes)],
 ];
 
 /** @param {Parameters<typeof chart>[]} all */
@@ -104,7 +104,7 @@ async function load(nodeMetrics) {
     // A sample gets its time when it is taken, so it must not wait for the other requests.
     allUsage(cluster).then(({ responses, missing }) => ({
       missing,
-      charts: sampleClusterCharts(appendedInCluster(responses), askedAt),
+      charts: sampleClusterCharts(appendedInCluster(cluster, responses), askedAt),
     })),
   ]);
   const now = local?.sums;

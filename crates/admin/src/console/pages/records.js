@@ -39,13 +39,16 @@ function show(topic, record) {
 function currentValue(topic, { current, rows, query }) {
   // A key with a schema is shown decoded, but a lookup of that text cannot find it. Do not report it as missing.
   if (!current || (!current.found && rows.some((record) => record.decoded?.key))) return undefined;
-  const { found, newest, version, other_partitions } = current;
+  const { found, newest, partition, version, other_partitions } = current;
   const about =
     found && newest
       ? facts({
           "Current value": button(preview(shown(newest, "value")), () => show(topic, newest), { class: "link" }),
           Version: code(version),
-          ...(other_partitions.length && { "Also in partitions": other_partitions.join(", ") }),
+          ...(other_partitions.length && {
+            "From partition": `${partition}`,
+            "Also in partitions": other_partitions.join(", "),
+          }),
         })
       : muted(`This key has no current value${query.partition && ` in partition ${query.partition}`}.`);
   return h("section.card", { "aria-label": "Current value" }, about);
