@@ -80,7 +80,8 @@ class Traffic:
 
     def add_reader(self, name: str, per_second: float) -> None:
         settings = {"client.id": name, "group.id": name, "enable.auto.commit": False}
-        consumer = Consumer(self.cluster.kafka_settings | settings | {"queued.max.messages.kbytes": 1024})
+        prefetch = {"queued.max.messages.kbytes": 1024, "fetch.queue.backoff.ms": 10}
+        consumer = Consumer(self.cluster.kafka_settings | settings | prefetch)
         consumer.assign([TopicPartition("events", 0, OFFSET_BEGINNING)])
         self.steps[name] = per_second, partial(consumer.poll, 1)
 

@@ -44,7 +44,7 @@ def one_record(cluster: SecuredCluster, topic: str) -> Iterator[Operation]:
 
 
 def add_partitions(cluster: SecuredCluster, count: int) -> None:
-    cluster.run(f"topic create wide --partitions {count}")
+    cluster.run(f"topic create wide --partitions {count} --no-wait")
 
 
 def with_partitions(cluster: SecuredCluster, count: int) -> Iterator[Operation]:
