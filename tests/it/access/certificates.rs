@@ -168,10 +168,12 @@ fn every_method_judges_its_client_at_a_follower_and_at_a_node_without_a_replica(
     let nodes = [find(true), find(false)];
     let [canary, alice] = [canary, alice].map(|dir| tls(&dir, "client"));
     let as_node = tls(&pki.node("n9"), "node");
-    // These would take away the nodes, the topic or the group that the later rows need.
-    let is_destructive = |path: &str| {
-        ["LeaveNode", "DeleteTopic", "DeleteGroup"].iter().any(|it| path.ends_with(it))
-    };
+    // The permitted client calls these last, because they take away what the other rows need.
+    let destructive = [
+        "/duramen.v1.Groups/DeleteGroup",
+        "/duramen.v1.Admin/DeleteTopic",
+        "/duramen.v1.Admin/LeaveNode",
+    ];
     for node in nodes {
         let connect = |tls| raw::secured(node.rpc_addr(), tls);
         for method in METHODS.iter().filter(|method| !method.name.starts_with("grpc.")) {
@@ -189,7 +191,7 @@ fn every_method_judges_its_client_at_a_follower_and_at_a_node_without_a_replica(
             if raw::is_for_nodes(&path) {
                 continue;
             }
-            if !is_destructive(&path) {
+            if !destructive.contains(&&*path) {
                 assert_permitted(connect(&alice), &path, None);
             }
             // A node's certificate opens exactly the methods that the table lets nodes pass on as their own.
@@ -200,6 +202,12 @@ fn every_method_judges_its_client_at_a_follower_and_at_a_node_without_a_replica(
             let is_turned_away =
                 opened.is_err_and(|status| status.message().contains("is a node's"));
             assert_eq!(is_turned_away, method.forwarding != Forwarding::AsNode, "{path}");
+        }
+    }
+    for path in destructive {
+        assert!(METHODS.iter().any(|method| method.name == &path[1..]), "{path}");
+        for node in nodes {
+            assert_permitted(raw::secured(node.rpc_addr(), &alice), path, None);
         }
     }
 }
