@@ -9,7 +9,7 @@ use duramen_model::memory::{MemoryCharge, MemoryPool, RESERVE_FROM_PERCENT};
 pub struct ServiceMemory {
     charge: MemoryCharge,
     fill_percent: Box<dyn Fn(usize) -> u64 + Send + Sync>,
-    report_size: Box<dyn Fn(u64) + Send + Sync>,
+    report_size: Box<dyn Fn(Option<u64>) + Send + Sync>,
 }
 
 impl Default for ServiceMemory {
@@ -32,15 +32,20 @@ impl ServiceMemory {
         }
     }
 
-    /// Passes the size of the state to `report_size` whenever it is measured.
+    /// Passes the size of the state to `report_size` whenever it is measured, and `None` when loading begins.
     #[must_use]
-    pub fn reporting_to(self, report_size: impl Fn(u64) + Send + Sync + 'static) -> Self {
+    pub fn reporting_to(self, report_size: impl Fn(Option<u64>) + Send + Sync + 'static) -> Self {
         Self { report_size: Box::new(report_size), ..self }
     }
 
     pub(crate) fn resize(&mut self, bytes: usize) {
         self.charge.resize(bytes);
-        (self.report_size)(bytes as u64);
+        (self.report_size)(Some(bytes as u64));
+    }
+
+    /// Reports that much of the state has yet to be loaded. The charge stays until that is done.
+    pub(crate) fn begin_loading(&self) {
+        (self.report_size)(None);
     }
 
     pub(crate) fn room(&self) -> RoomToGrow {

@@ -474,10 +474,11 @@ impl Published {
         if is_empty { Some(0) } else { *self.state_bytes.read() }
     }
 
-    pub fn set_state_bytes(&self, bytes: u64) {
+    /// Sets [`Self::state_bytes`]. `None` means that the service is loading its state.
+    pub fn set_state_bytes(&self, bytes: Option<u64>) {
         // A service that starts before the log is recovered sees no records, which says nothing about its state.
         if self.high_watermark() > Offset(0) {
-            *self.state_bytes.write() = Some(bytes);
+            *self.state_bytes.write() = bytes;
         }
     }
 

@@ -94,9 +94,9 @@ fn pool_to_pb(pool: MemoryPoolStatus) -> pb::MemoryPoolStatus {
 }
 
 fn condition_to_pb(condition: &NodeSelfReportedHealth) -> pb::NodeCondition {
-    // The two lists share one limit.
+    // The three lists share one limit.
     let raw = |groups: &BTreeSet<GroupId>| {
-        groups.iter().take(CONDITION_REPLICAS_MAX / 2).map(|group| group.raw()).collect()
+        groups.iter().take(CONDITION_REPLICAS_MAX / 3).map(|group| group.raw()).collect()
     };
     pb::NodeCondition {
         disk_stalled: condition.is_disk_stalled,
@@ -107,6 +107,7 @@ fn condition_to_pb(condition: &NodeSelfReportedHealth) -> pb::NodeCondition {
         ports_out_of_service: condition.ports_out_of_service.iter().cloned().collect(),
         failed_replicas: raw(&condition.failed_replicas),
         damaged_replicas: raw(&condition.damaged_replicas),
+        loading_replicas: raw(&condition.loading_replicas),
         broken_link: condition.has_broken_link,
         not_serving: condition.is_not_serving,
     }

@@ -157,6 +157,7 @@ impl NodeConditionMonitor {
                 meter = updated_meter;
                 condition.is_disk_full = failures.is_disk_full || self.context.space.is_full();
                 condition.failed_replicas = failures.failed_replicas;
+                condition.loading_replicas = failures.loading_replicas;
                 if let Some(statuses) = statuses {
                     status.replicas = statuses;
                     can_serve = actors.runs_services(&self.view.control.catalogue())
@@ -214,11 +215,16 @@ impl NodeConditionMonitor {
 
     fn hosted_replicas(&self) -> Vec<HostedReplica> {
         let partitions = self.metrics.partitions.all().into_iter();
-        let partitions = partitions.map(|(_, _, local)| {
-            (local.plan.group, local.started().map(|started| started.handle.clone()))
+        let partitions = partitions.map(|(_, _, local)| HostedReplica {
+            group: local.plan.group,
+            handle: local.started().map(|started| started.handle.clone()),
+            is_loading: local.is_loading(),
         });
-        let controller =
-            self.controller.get().map(|handle| (GroupId::CONTROLLER, Some(handle.clone())));
+        let controller = self.controller.get().map(|handle| HostedReplica {
+            group: GroupId::CONTROLLER,
+            handle: Some(handle.clone()),
+            is_loading: false,
+        });
         partitions.chain(controller).collect()
     }
 
@@ -311,6 +317,7 @@ impl NodeConditionMonitor {
             }
             // These concern single replicas, which log them.
             NodeImpairment::DamagedReplica
+            | NodeImpairment::LoadingReplica
             | NodeImpairment::FullDisk
             | NodeImpairment::FailedReplica => return,
             NodeImpairment::KafkaPort => "its Kafka port is out of service",

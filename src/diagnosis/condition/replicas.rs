@@ -17,13 +17,18 @@ const SIZE_BITS: u32 = 8;
 /// Reported sizes are multiples of two to this power.
 const SIZE_STEP_BITS_MIN: u32 = 14;
 
-/// A replica that this node should run, and its handle if it has started.
-pub(super) type HostedReplica = (GroupId, Option<PartitionHandle>);
+/// A replica that this node should run.
+pub(super) struct HostedReplica {
+    pub group: GroupId,
+    /// Is absent if the replica has not started.
+    pub handle: Option<PartitionHandle>,
+    pub is_loading: bool,
+}
 
-/// Sets the fields of `condition` that depend on the state of each replica.
+/// Adds to `condition` what depends on the state of each replica.
 pub(super) fn add_failures(replicas: &[HostedReplica], condition: &mut NodeSelfReportedHealth) {
-    condition.failed_replicas.clear();
-    for (group, handle) in replicas {
+    for HostedReplica { group, handle, is_loading } in replicas {
+        condition.loading_replicas.extend(is_loading.then_some(*group));
         if handle.as_ref().is_none_or(has_failed) {
             condition.failed_replicas.insert(*group);
         }
@@ -59,7 +64,7 @@ fn copied_bytes(replica: &PartitionHandle) -> Option<u64> {
 
 /// Returns the size of all replicas, or `None` while one is starting, because its files would count as a smaller disk.
 pub(super) fn total_bytes(replicas: &[HostedReplica]) -> Option<u64> {
-    let started = || replicas.iter().filter_map(|(_, handle)| handle.as_ref());
+    let started = || replicas.iter().filter_map(|replica| replica.handle.as_ref());
     let is_starting = started().any(|handle| handle.state().0 == PartitionState::Recovering);
     (!is_starting).then(|| started().filter_map(size_bytes).sum())
 }
@@ -76,7 +81,7 @@ impl ReplicaMeter {
     pub fn measure(&mut self, replicas: &[HostedReplica], now: Duration) -> ReplicaStatuses {
         let mut earlier = std::mem::take(&mut self.log_ends);
         let mut earlier_sizes = std::mem::take(&mut self.learner_sizes);
-        let statuses = replicas.iter().map(|(group, handle)| {
+        let statuses = replicas.iter().map(|HostedReplica { group, handle, .. }| {
             let Some(handle) = handle.as_ref().filter(|handle| !has_failed(handle)) else {
                 return (*group, ReplicaStatus { is_leaderless: true, ..ReplicaStatus::default() });
             };
@@ -100,7 +105,7 @@ impl ReplicaMeter {
             }
         }
         if self.statuses.len() > replicas.len() {
-            let hosted: BTreeSet<_> = replicas.iter().map(|(group, _)| group).collect();
+            let hosted: BTreeSet<_> = replicas.iter().map(|replica| &replica.group).collect();
             for group in self.statuses.clone().keys().filter(|group| !hosted.contains(group)) {
                 self.statuses.remove(group);
             }

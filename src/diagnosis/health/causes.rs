@@ -16,6 +16,7 @@ enum Cause {
     Quarantined,
     NotRunning,
     Behind,
+    Loading,
     Ports,
     Actors,
     TimeDisputed,
@@ -32,6 +33,7 @@ impl Cause {
             (Reason::Quarantined, _) => Self::Actors,
             (Reason::Recovering | Reason::Restarting | Reason::Stopped, _) => Self::NotRunning,
             (Reason::Behind, _) => Self::Behind,
+            (Reason::Loading, _) => Self::Loading,
             (Reason::PortOutOfService, _) => Self::Ports,
             (Reason::TimeDisputed, _) => Self::TimeDisputed,
             (Reason::PolicyUnknown, _) => Self::PolicyBroken,
@@ -55,6 +57,7 @@ impl Cause {
                 let what = format!("replicas that are more than {} s behind", LAG_MAX.as_secs());
                 (Reason::Behind.name(), has(&what))
             }
+            Self::Loading => ("loading", has("replicas that are loading their state into memory")),
             Self::Ports => ("port_out_of_service", has("client ports out of service")),
             Self::Actors => ("actor_out_of_service", has("actors out of service")),
             Self::TimeDisputed => {
@@ -86,10 +89,14 @@ pub(super) fn by_cause(node: NodeId, name: &str, problems: &[Problem]) -> Vec<pb
     let line = |(cause, subjects): (Cause, Vec<String>)| {
         let (code, what) = cause.describe(&subjects);
         let is_of_replicas = (Cause::Damaged..=Cause::Behind).contains(&cause);
+        let advice = match cause {
+            Cause::Loading => "this takes a few seconds for each million records",
+            _ => "`duramen explain node` at that node says more",
+        };
         pb::NodeProblem {
             node: node.0,
             cause: code.into(),
-            sentence: format!("{name} {what}: `duramen explain node` at that node says more"),
+            sentence: format!("{name} {what}: {advice}"),
             replicas: if is_of_replicas { subjects } else { Vec::new() },
             all_replicas: is_of_disk(cause),
         }

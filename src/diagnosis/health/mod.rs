@@ -119,7 +119,9 @@ impl HealthCheck {
             let counts = |it: &Problem| {
                 !local.is_hidden() || matches!(it.reason, Reason::Quarantined | Reason::DiskFull)
             };
-            found.extend(problem.filter(counts));
+            let loading =
+                || Problem::new(Reason::Loading, ProblemSubject::Partition(local.plan.name()), "");
+            found.extend(problem.filter(counts).or_else(|| local.is_loading().then(loading)));
         }
         let controller = self.groups.controller.get();
         let controller = controller

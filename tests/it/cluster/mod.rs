@@ -15,6 +15,7 @@ mod idle_groups;
 mod init;
 mod interrupted;
 mod leader_moves;
+mod loading;
 mod lost_vote;
 mod minority;
 mod moves;

@@ -32,6 +32,7 @@ pub(super) fn from_pb(report: pb::NodeCondition) -> NodeSelfReportedHealth {
         ports_out_of_service: ports.collect(),
         failed_replicas: groups(report.failed_replicas),
         damaged_replicas: groups(report.damaged_replicas),
+        loading_replicas: groups(report.loading_replicas),
         has_broken_link: report.broken_link,
         is_not_serving: report.not_serving,
         is_in_maintenance: false,

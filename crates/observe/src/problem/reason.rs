@@ -130,6 +130,8 @@ reasons! {
     TimeDisputed = "time_disputed" as ServiceFailing;
     /// The data is from a release before 0.5.0, and some members still run that release.
     Migrating = "migrating" as Starting => NOT_READY;
+    /// A replica is reading a large log into memory, for a service or a key index.
+    Loading = "loading" as Recovering;
     /// The node has yet to learn the access policy.
     PolicyAwaited = "policy_awaited" as PolicyUnknown => NOT_READY;
     /// A member of the cluster is unreachable.

@@ -13,7 +13,8 @@ const SUCCESSOR_LAG_MAX: u64 = 64;
 
 impl GroupView<'_> {
     /// Returns the voters that should stand for election, in order, when the leader on node `lost` is gone. Preferred
-    /// voters come first. Voters on unhealthy nodes are excluded, and so is this replica while its disk is full.
+    /// voters come first, and those that are loading last. Voters on unhealthy nodes are excluded, and so is this
+    /// replica while its disk is full.
     pub fn candidates(&self, lost: NodeId) -> Vec<ReplicaId> {
         let members = self.raft.membership();
         let targets = self.env.targets();
@@ -23,7 +24,12 @@ impl GroupView<'_> {
             let is_sick = self.env.condition(replica.node()).must_hand_over();
             replica.node() != lost && members.is_voter(*replica) && !is_full && !is_sick
         };
-        targets.voters.iter().chain(rest).copied().filter(may_stand).collect()
+        let mut candidates: Vec<_> =
+            targets.voters.iter().chain(rest).copied().filter(may_stand).collect();
+        candidates.sort_by_key(|it| {
+            self.env.condition(it.node()).loading_replicas.contains(&self.group())
+        });
+        candidates
     }
 
     /// Returns the healthiest active voter, and among equals the one with the most entries.

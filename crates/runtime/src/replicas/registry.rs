@@ -6,6 +6,7 @@ use super::shards::ReplicaShard;
 use arc_swap::ArcSwap;
 use duramen_actors::handle::PartitionHandle;
 use duramen_api::partition::{Partition as PartitionObject, PartitionState};
+use duramen_hooks::knob;
 use duramen_metadata::cluster::INTERNAL;
 use duramen_model::{GroupId, TopicName};
 use duramen_supervision::ActorPath;
@@ -16,6 +17,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::futures::Notified;
 use tokio::sync::{Notify, watch};
+
+/// A smaller log is loaded within a fraction of a second, which is not worth reporting.
+const LOADING_BYTES_MIN: u64 = 4 << 20;
 
 /// The replicas on this node. Code on a shard thread must hold this instead of `Partitions`, which owns the shard
 /// threads and would therefore keep the thread alive.
@@ -90,6 +94,18 @@ impl LocalReplica {
     /// full.
     pub fn is_unopened(&self) -> bool {
         self.started().is_some_and(|one| one.handle.published().is_unopened())
+    }
+
+    /// Returns whether the replica is still reading a large log into memory, for a service or a key index. It votes and
+    /// stores records meanwhile, but could not serve all requests as a leader. A log that is not open yet may be large.
+    pub fn is_loading(&self) -> bool {
+        let Some(started) = self.started().filter(|_| !self.is_hidden()) else { return false };
+        let published = started.handle.published();
+        let lacks_state =
+            self.plan.settings.0.contains_key(INTERNAL) && published.state_bytes().is_none();
+        let bytes_min = knob!("replicas.loading-bytes", LOADING_BYTES_MIN, [1, 4096]);
+        (lacks_state || published.table().is_some_and(|table| table.is_loading()))
+            && published.size_bytes().is_none_or(|bytes| bytes >= bytes_min)
     }
 
     /// Returns the replica's state, and the reason if something is wrong.

@@ -1,7 +1,9 @@
 //! Checks whether this node has caught up since it started, so that an orchestrator may stop the next node.
 //!
-//! A replica has caught up once it votes and has served a linearizable read, because it then holds everything that was
-//! committed before that read. The leaders' lag reports cannot show this: they tolerate more lag than a restart causes.
+//! A replica has caught up once it votes, has loaded its state and has served a linearizable read, because it then holds
+//! everything that was committed before that read. The leaders' lag reports cannot show this: they tolerate more lag than
+//! a restart causes.
+//!
 //! Success is final, so that a later failure of one node does not take the others out of a load balancer.
 
 use super::LocalReplicaRegistry;
@@ -55,7 +57,7 @@ impl StartupSync {
         let me = groups.view.control.node().ok_or("the node is not a member yet")?;
         let controller = groups.controller.get().ok_or("the controller has not started")?;
         let mut handles = BTreeMap::from([(GroupId::CONTROLLER, controller.clone())]);
-        for (_, _, local) in partitions.all() {
+        for (_, _, local) in partitions.all().into_iter().filter(|(_, _, it)| !it.is_loading()) {
             handles.extend(local.started().map(|it| (local.plan.group, it.handle.clone())));
         }
         let awaited = self.awaited_groups(me, groups, controller)?;
@@ -72,7 +74,9 @@ impl StartupSync {
         let _ = timeout(CHECK_TIMEOUT, reads).await;
         let behind = self.awaited_groups(me, groups, controller)?.len();
         if behind > 0 {
-            return Err(format!("{behind} of the node's replicas may lack committed records"));
+            return Err(format!(
+                "{behind} of the node's replicas may lack committed records, or are loading them"
+            ));
         }
         self.is_complete.store(true, Ordering::Relaxed);
         Ok(())

@@ -37,6 +37,8 @@ const QUEUED_REQUESTS_MAX: usize = 10_000;
 const READ_RECORDS_MAX: usize = 1_000;
 /// The approximate maximum size of one read from the log, in bytes.
 const READ_BYTES_MAX: usize = 1 << 20;
+/// A replica that has more records than this to apply counts as loading, as it does after a start.
+const LOADING_RECORDS_MIN: u64 = 100_000;
 /// The minimum interval between a follower's reads of the log. A read costs about as much for one round as for many.
 /// A request does not wait for this interval.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(10);
@@ -215,6 +217,7 @@ pub async fn run<S: ServiceStateMachine>(
 ) {
     let mut first = None;
     loop {
+        memory.begin_loading();
         let mut replica = ServiceStateMachineRunner {
             memory,
             service: create(),
@@ -340,6 +343,9 @@ impl<S: ServiceStateMachine> ServiceStateMachineRunner<S> {
 
     /// Applies the records before `end`.
     async fn apply_up_to(&mut self, end: Offset) -> LogApplyOutcome {
+        if end.0.saturating_sub(self.live.next().0) > LOADING_RECORDS_MIN {
+            self.memory.begin_loading();
+        }
         while self.live.next() < end {
             let next = self.live.next();
             let records_max = knob!("services.read-records", READ_RECORDS_MAX, [3, 20]);

@@ -101,14 +101,30 @@ pub struct Table {
     discarded: Notify,
     /// Whether the raft actor is waiting for the next change of the index.
     is_awaited: AtomicBool,
+    /// Mirrors [`KeyIndexWithStatus::is_loading`], for threads that must not wait for the lock.
+    is_loading: AtomicBool,
 }
 
 impl Table {
     pub fn new(placement: Placement, memory: Arc<IndexMemory>) -> Arc<Self> {
         let (indexed, changes, discarded, is_awaited) = Default::default();
-        let table = Arc::new(Self { placement, indexed, memory, changes, discarded, is_awaited });
+        let is_loading = AtomicBool::new(true);
+        let table = Arc::new(Self {
+            placement,
+            indexed,
+            memory,
+            changes,
+            discarded,
+            is_awaited,
+            is_loading,
+        });
         table.memory.add(&table);
         table
+    }
+
+    /// Returns whether the index is being built, and is expected to fit.
+    pub fn is_loading(&self) -> bool {
+        self.is_loading.load(Ordering::Relaxed)
     }
 
     /// Returns a key's state as of offset `min_offset` or later, treating records below `start` as deleted. Returns `None`
@@ -262,6 +278,7 @@ impl Table {
         };
         let old = std::mem::replace(&mut *indexed, empty);
         self.memory.record_resize(old.bytes, 0);
+        self.is_loading.store(indexed.is_loading(), Ordering::Relaxed);
         drop(indexed);
         self.discarded.notify_one();
     }
@@ -275,6 +292,7 @@ impl Table {
         let mut indexed = self.indexed.write();
         if indexed.generation == generation {
             change(&mut indexed);
+            self.is_loading.store(indexed.is_loading(), Ordering::Relaxed);
         }
     }
 
@@ -303,6 +321,10 @@ impl Table {
 }
 
 impl KeyIndexWithStatus {
+    fn is_loading(&self) -> bool {
+        self.state == IndexState::Building && self.evicted_at_bytes.is_none()
+    }
+
     /// Marks the index as ready, once it has reached the end of the partition.
     fn complete(&mut self) {
         self.state = IndexState::Ready;

@@ -165,6 +165,9 @@ pub struct NodeCondition {
     /// The node cannot serve clients, although another node can.
     #[prost(bool, tag = "10")]
     pub not_serving: bool,
+    /// The groups whose replica on the node is still reading a large log into memory.
+    #[prost(fixed64, repeated, tag = "11")]
+    pub loading_replicas: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Introduction {

@@ -2776,8 +2776,8 @@ pub struct TroubleCode {
 pub struct NodeProblem {
     #[prost(uint32, tag = "1")]
     pub node: u32,
-    /// disk_full, disk_stalled, damaged, quarantined, not_running, behind, port_out_of_service, actor_out_of_service,
-    /// policy_broken or time_disputed. More may be added.
+    /// disk_full, disk_stalled, damaged, quarantined, not_running, behind, loading, port_out_of_service,
+    /// actor_out_of_service, policy_broken or time_disputed. More may be added.
     #[prost(string, tag = "2")]
     pub cause: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]

@@ -27,6 +27,8 @@ pub struct NodeSelfReportedHealth {
     pub failed_replicas: BTreeSet<GroupId>,
     /// The Raft groups whose replica on the node has damaged files.
     pub damaged_replicas: BTreeSet<GroupId>,
+    /// The Raft groups whose replica on the node is still reading a large log into memory.
+    pub loading_replicas: BTreeSet<GroupId>,
     /// The node cannot reach a member that its other peers reach.
     pub has_broken_link: bool,
     /// The node cannot serve clients although another node can, for example because it cannot confirm its ACLs.
@@ -49,6 +51,8 @@ pub enum NodeImpairment {
     DamagedReplica,
     /// An operator is about to stop the node. Until then it serves every request, unlike the nodes ranked after it.
     Maintenance,
+    /// The replica is still reading its log into memory, for a service or a key index.
+    LoadingReplica,
     /// A running member cannot replicate from this node, or forward requests to it.
     BrokenLink,
     /// The node's Kafka port is out of service, so Kafka clients cannot reach the partitions that the node leads.
@@ -97,6 +101,8 @@ impl NodeSelfReportedHealth {
             NodeImpairment::FailedReplica
         } else if self.is_disk_full {
             NodeImpairment::FullDisk
+        } else if self.loading_replicas.contains(&group) {
+            NodeImpairment::LoadingReplica
         } else if self.damaged_replicas.contains(&group) {
             NodeImpairment::DamagedReplica
         } else {
@@ -143,6 +149,7 @@ impl NodeSelfReportedHealth {
             NodeImpairment::FullDisk => Some("its disk is full"),
             NodeImpairment::NotServing => Some("it cannot serve clients"),
             NodeImpairment::Maintenance => Some("it is in maintenance"),
+            NodeImpairment::LoadingReplica => Some("its replica is still loading its state"),
             NodeImpairment::BrokenLink => Some("it cannot reach a node that is running"),
             NodeImpairment::DamagedReplica => Some("its replica is damaged"),
             NodeImpairment::KafkaPort => Some("its Kafka port is quarantined"),
@@ -185,6 +192,16 @@ mod tests {
         let full = NodeSelfReportedHealth { is_disk_full: true, ..Default::default() };
         assert!(!full.can_store(GROUP));
         assert!(!full.must_hand_over());
+    }
+
+    #[test]
+    fn a_loading_replica_stores_records_but_takes_no_leadership_even_from_maintenance() {
+        let loading =
+            NodeSelfReportedHealth { loading_replicas: [GROUP].into(), ..Default::default() };
+        let leader = NodeSelfReportedHealth { is_in_maintenance: true, ..Default::default() };
+        assert!(loading.can_store(GROUP) && !loading.must_hand_over());
+        assert!(loading.why_not_successor_of(&leader, GROUP).is_some());
+        assert_eq!(loading.why_not_leader(GroupId::CONTROLLER), None);
     }
 
     #[test]
