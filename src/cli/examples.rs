@@ -121,7 +121,8 @@ const EXAMPLES: &[(&str, &str)] = &[
   duramen topic list
   duramen topic describe orders
   duramen topic alter orders --partitions 12
-  duramen topic delete clicks",
+  duramen topic delete clicks
+  duramen topic undelete clicks",
     ),
     (
         "topic compact",

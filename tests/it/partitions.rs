@@ -37,6 +37,7 @@ fn add(catalogue: &mut Catalogue, name: &str, partitions: u32) {
         replication_factor: 1,
         settings: TopicSettings::default(),
         resized: None,
+        deletion: None,
     };
     catalogue.topics.insert(TopicName::new(name).unwrap(), topic);
 }

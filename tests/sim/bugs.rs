@@ -49,6 +49,7 @@ const TESTS: &[(InjectedBug, Test)] = &[
     (ShareOneConnection, Script("bulk-load-fills-the-links")),
     (ReuseLostOffsets, Script("recovery-after-a-lost-tail")),
     (PositionsByName, Swarm("topics", MILD)),
+    (ForgetOffsetsOfDeleted, Swarm("undeletes", MILD)),
     (ShareCompactedFiles, Swarm("compaction,backups", MILD)),
     (StoreLateBatches, Swarm("transactions", MILD)),
     (StoreLateMarkers, Swarm("transactions", MILD)),

@@ -2,7 +2,7 @@
 
 use duramen_api::control::{ControlApi, ControlError};
 use duramen_metadata::cluster::Command;
-use duramen_model::{Feature, TopicName};
+use duramen_model::{Feature, Timestamp, TopicId, TopicName};
 use std::time::Duration;
 
 /// Returns the command that deletes the topic which this node knows as `name`.
@@ -14,12 +14,13 @@ pub(crate) async fn command(
     name: TopicName,
     time: Duration,
 ) -> Result<Command, ControlError> {
-    let id_now = || control.catalogue_with_restoring().topics.get(&name).map(|topic| topic.id);
+    let id_now = || control.catalogue_with_hidden().topics.get(&name).map(|topic| topic.id);
     let known = id_now();
     crate::users::confirm_catalogue(control, time).await?;
-    let is_supported = control.catalogue().supports(Feature::DeleteTopicById);
-    Ok(match known.or_else(id_now).filter(|_| is_supported) {
-        Some(id) => Command::DeleteTopicById { name, id },
-        None => Command::DeleteTopic { name },
-    })
+    if !control.catalogue().supports(Feature::DeleteTopicById) {
+        return Ok(Command::DeleteTopic { name });
+    }
+    // No topic has the id 0, so the controller says that there is none.
+    let id = known.or_else(id_now).unwrap_or(TopicId(0));
+    Ok(Command::DeleteTopicById { name, id, at: Timestamp::default() })
 }

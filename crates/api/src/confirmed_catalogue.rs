@@ -66,8 +66,8 @@ impl ConfirmedCatalogue {
     }
 
     /// Returns the catalogue including the topics that are being restored.
-    pub fn with_restoring(&self) -> &Catalogue {
-        self.0.with_restoring()
+    pub fn with_hidden(&self) -> &Catalogue {
+        self.0.with_hidden()
     }
 }
 

@@ -58,9 +58,9 @@ pub trait ControlApi: Send + Sync + fmt::Debug {
         Arc::clone(self.image().catalogue())
     }
 
-    /// Returns [`ClusterImage::with_restoring`], likewise.
-    fn catalogue_with_restoring(&self) -> Arc<Catalogue> {
-        Arc::clone(self.image().with_restoring())
+    /// Returns [`ClusterImage::with_hidden`], likewise.
+    fn catalogue_with_hidden(&self) -> Arc<Catalogue> {
+        Arc::clone(self.image().with_hidden())
     }
 
     /// Resolves once this node has applied everything that was committed before the call. Sends a request to the

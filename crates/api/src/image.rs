@@ -17,7 +17,7 @@ pub type ImageReceiver = watch::Receiver<Arc<ClusterImage>>;
 #[derive(Debug, Clone, Default)]
 pub struct ClusterImage {
     catalogue: Arc<Catalogue>,
-    with_restoring: Arc<Catalogue>,
+    with_hidden: Arc<Catalogue>,
     /// This node's id, or `None` until it is a member.
     pub node: Option<NodeId>,
     pub standing: Standing,
@@ -47,19 +47,20 @@ impl ClusterImage {
         image
     }
 
-    /// Returns the catalogue without the topics that are being restored.
+    /// Returns the catalogue without the topics that are deleted or being restored.
     pub fn catalogue(&self) -> &Arc<Catalogue> {
         &self.catalogue
     }
 
-    /// Returns the catalogue with the topics that are being restored, for the components that place and run replicas.
-    pub fn with_restoring(&self) -> &Arc<Catalogue> {
-        &self.with_restoring
+    /// Returns the catalogue with those topics too, for the components that place and run replicas.
+    pub fn with_hidden(&self) -> &Arc<Catalogue> {
+        &self.with_hidden
     }
 
     pub fn set_catalogue(&mut self, all: Arc<Catalogue>) {
-        self.catalogue = all.without_restoring().map_or_else(|| Arc::clone(&all), Arc::new);
-        self.with_restoring = all;
+        let visible = all.without_hidden((&self.with_hidden, &self.catalogue));
+        self.catalogue = visible.map_or_else(|| Arc::clone(&all), Arc::new);
+        self.with_hidden = all;
     }
 
     pub fn has_loaded(&self) -> bool {
@@ -79,7 +80,7 @@ impl ClusterImage {
     }
 
     fn is_same_as(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.with_restoring, &other.with_restoring)
+        Arc::ptr_eq(&self.with_hidden, &other.with_hidden)
             && (self.node, &self.standing, self.is_reported_lost)
                 == (other.node, &other.standing, other.is_reported_lost)
     }

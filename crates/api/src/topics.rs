@@ -134,6 +134,13 @@ pub trait TopicsApi: Send + Sync + 'static {
     /// Whether the partition exists and, as far as this node knows, has never had a leader.
     fn awaits_first_leader(&self, topic: &str, partition: u32) -> bool;
 
+    /// Returns this node's replicas of a deleted topic, by partition. `name` is [`TopicName::of_deleted`].
+    ///
+    /// [`TopicName::of_deleted`]: duramen_model::TopicName::of_deleted
+    fn deleted_replicas(&self, _name: &str) -> Vec<(u32, Partition)> {
+        Vec::new()
+    }
+
     /// Returns whether this node is creating a new cluster, whose catalogue does not list it yet.
     fn is_bootstrapping(&self) -> bool {
         false

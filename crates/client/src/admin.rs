@@ -67,6 +67,14 @@ calls! {
     alter_topic(AlterTopicRequest) -> TopicDescription;
     /// Deletes a topic with its records.
     delete_topic(DeleteTopicRequest) -> DeleteTopicResponse;
+    /// Erases a topic without a grace period, or one that is deleted already.
+    purge_topic(PurgeTopicRequest) -> PurgeTopicResponse;
+    /// Brings a deleted topic back.
+    undelete_topic(UndeleteTopicRequest) -> TopicDescription;
+    /// Lists the topics that can be undeleted.
+    list_deleted_topics(ListDeletedTopicsRequest) -> ListDeletedTopicsResponse;
+    /// Sets the time for which deleted topics are kept.
+    set_deletion_grace(DeletionGrace) -> DeletionGrace;
     /// Describes a topic, including which nodes host its replicas.
     describe_topic(DescribeTopicRequest) -> TopicDescription;
     /// Closes the open segments of a topic and requests a compaction run on each replica. Does not wait for the runs.

@@ -94,13 +94,13 @@ fn unlimited_retention_is_printed_as_none() {
 
 #[test]
 fn a_new_topic_without_a_leader_is_a_temporary_failure() {
-    let failure = topic::check_has_leaders(&topic()).unwrap_err();
+    let failure = topic::check_has_leaders(&topic(), "created").unwrap_err();
     assert_eq!(failure.class, FailureClass::Temporary);
     assert_eq!(failure.error, "topic orders was created, but 1 of its 2 partitions have no leader");
     assert!(failure.advice.unwrap().contains("duramen topic describe orders"));
     let mut led = topic();
     led.partitions[1].leader = 2;
-    assert_eq!(topic::check_has_leaders(&led), Ok(()));
+    assert_eq!(topic::check_has_leaders(&led, "created"), Ok(()));
 }
 
 #[test]

@@ -120,6 +120,8 @@ declare! {
     ShareOneConnection = "share-one-connection",
     /// A partition that is recovered in place continues without a margin, at the offsets of its lost records.
     ReuseLostOffsets = "reuse-lost-offsets",
+    /// A group coordinator removes the committed offsets of a topic that can still be undeleted.
+    ForgetOffsetsOfDeleted = "forget-offsets-of-deleted",
     /// A node keeps serving on an empty, foreign or outdated disk, although members know better.
     TrustOwnDisk = "trust-own-disk",
 }

@@ -81,6 +81,8 @@ pub enum Feature {
     MixedGroups,
     /// A record of each group's offsets before its last reset.
     ResetUndo,
+    /// Deleted topics are kept for a grace period, with their groups' committed offsets.
+    Undelete,
 }
 
 impl Feature {
@@ -117,7 +119,8 @@ impl Feature {
             | Self::PrefixLimits
             | Self::ClientQuotas
             | Self::MixedGroups
-            | Self::ResetUndo => 18,
+            | Self::ResetUndo
+            | Self::Undelete => 18,
         }
     }
 

@@ -1,11 +1,14 @@
 //! Topic names. They are used in directory names, actor paths and metric labels, so their characters are checked
 //! against an allow-list before any other use.
 
+use crate::TopicId;
 use std::borrow::Borrow;
 use std::fmt;
 use std::sync::Arc;
 
 const NAME_BYTES_MAX: usize = 249;
+/// Begins the name of a deleted topic. No other name has a tilde.
+const DELETED_PREFIX: &str = "deleted~";
 
 /// The topic that every node has from its first start.
 pub const FIRST_TOPIC: &str = "log";
@@ -40,6 +43,16 @@ impl TopicName {
         Ok(Self(name.into()))
     }
 
+    /// Returns the name that a deleted topic has until it is purged or undeleted. [`TopicName::new`] rejects it.
+    pub fn of_deleted(topic: TopicId) -> Self {
+        Self(format!("{DELETED_PREFIX}{}", topic.0).into())
+    }
+
+    /// Returns whether this is a result of [`TopicName::of_deleted`].
+    pub fn is_of_deleted(&self) -> bool {
+        self.0.starts_with(DELETED_PREFIX)
+    }
+
     /// Returns the name as a string slice.
     pub fn as_str(&self) -> &str {
         &self.0
@@ -53,11 +66,15 @@ impl Borrow<str> for TopicName {
     }
 }
 
+/// Reads a stored name, which may be that of a deleted topic.
 impl TryFrom<String> for TopicName {
     type Error = TopicNameError;
 
     fn try_from(name: String) -> Result<Self, TopicNameError> {
-        Self::new(&name)
+        match name.strip_prefix(DELETED_PREFIX).and_then(|id| id.parse().ok()) {
+            Some(id) => Ok(Self::of_deleted(TopicId(id))),
+            None => Self::new(&name),
+        }
     }
 }
 
@@ -86,7 +103,9 @@ mod tests {
     #[test]
     fn names_outside_the_allow_list_are_refused() {
         let long = "x".repeat(250);
-        for name in ["", ".", "..", "../log", "log/", "lög", "log\0", "a b", long.as_str()] {
+        for name in
+            ["", ".", "..", "../log", "log/", "lög", "log\0", "a b", "deleted~1", long.as_str()]
+        {
             assert_eq!(TopicName::new(name), Err(TopicNameError), "{name:?}");
         }
         for name in ["log", "Orders_2.v-1", "x", &long[..249]] {

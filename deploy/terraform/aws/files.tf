@@ -10,7 +10,7 @@ locals {
       kafka   = { addr = "0.0.0.0:9092", advertised_addr = "${node.host}:9092" }
       tls     = { dir = "/etc/duramen" }
       access  = local.access
-      cluster = { advertise_rpc = "${node.host}:8400", founders = keys(local.nodes) }
+      cluster = merge(local.cluster, { advertise_rpc = "${node.host}:8400", founders = keys(local.nodes) })
       gossip = {
         addr = "${node.ip}:8401"
         join = [for other in local.nodes : "${other.ip}:8401"]
@@ -18,6 +18,8 @@ locals {
       }
     }
   }
+
+  cluster = { first_deletion_grace = try(var.settings.cluster.first_deletion_grace, "24h") }
 
   # As `duramen cluster init` writes it. The user's own super users are kept.
   access = {

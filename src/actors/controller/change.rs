@@ -145,7 +145,7 @@ impl Control {
         }
         let is_member = |me: &NodeId| image.node_state(*me) != NodeState::Removed;
         if let Some(me) = image.node.filter(|me| progress.is_removed && is_member(me)) {
-            let mut catalogue = Catalogue::clone(image.with_restoring());
+            let mut catalogue = Catalogue::clone(image.with_hidden());
             catalogue.nodes.entry(me).and_modify(|node| node.state = NodeState::Removed);
             image.set_catalogue(Arc::new(catalogue));
         }
@@ -289,9 +289,14 @@ impl Control {
     pub(super) async fn change_all(
         &self,
         by: Option<OnBehalf>,
-        commands: Vec<Command>,
+        mut commands: Vec<Command>,
     ) -> Result<Vec<ForwardedCommandResponse>, ControlError> {
         let catalogue = self.catalogue();
+        for command in &mut commands {
+            if let Command::DeleteTopicById { at, .. } = command {
+                *at = self.0.parts.clock.wall();
+            }
+        }
         if catalogue.is_founded() {
             commands.iter().try_for_each(|command| catalogue.check_protocol(command))?;
             commands.iter().try_for_each(|command| self.check_case_conflict(command))?;

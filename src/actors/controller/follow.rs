@@ -103,7 +103,7 @@ async fn apply_and_publish(
     records: Vec<(Offset, Record)>,
 ) -> Result<CatalogueLogReplayer, ReplayError> {
     let (replay, AppliedRecords { catalogue, outcomes, result }) =
-        apply_without_blocking(replay, records, control.catalogue_with_restoring()).await;
+        apply_without_blocking(replay, records, control.catalogue_with_hidden()).await;
     // Publish only here, because the other thread keeps running if this actor is restarted.
     control.publish(&replay, catalogue, outcomes);
     result.map(|()| replay)

@@ -10,6 +10,7 @@ use duramen_api::control::{
 use duramen_api::presence::{Presence, Seen};
 use duramen_guards::Backoff;
 use duramen_hooks::coverage_point;
+use duramen_metadata::cluster::options::OptionChange;
 use duramen_metadata::cluster::{
     Catalogue, Command, DAMAGED_LABEL, NodeReport, NodeState, SLOW_DISK_LABEL,
 };
@@ -18,6 +19,7 @@ use duramen_model::{
 };
 use slog::{Logger, info, warn};
 use std::fmt;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,6 +54,11 @@ pub trait FormationHost: Send + Sync + fmt::Debug {
     /// be applied again if the node crashes while bootstrapping.
     fn first_changes(&self) -> Vec<Command> {
         Vec::new()
+    }
+
+    /// Returns the grace period of deleted topics in a newly bootstrapped cluster.
+    fn first_deletion_grace(&self) -> Option<Duration> {
+        None
     }
 }
 
@@ -201,6 +208,13 @@ impl ClusterFormationTask {
         }
         for command in self.host.first_changes() {
             while let Err(error) = self.control.change(command.clone()).await {
+                self.log_waiting(&format!("its first changes ({error})"));
+                tokio::time::sleep(self.options.pause_max).await;
+            }
+        }
+        if let Some(period) = self.host.first_deletion_grace() {
+            let change = OptionChange::DeletionGrace(NonZeroU64::new(period.as_millis() as u64));
+            while let Err(error) = self.control.change_option(None, change.clone()).await {
                 self.log_waiting(&format!("its first changes ({error})"));
                 tokio::time::sleep(self.options.pause_max).await;
             }

@@ -2,6 +2,7 @@
 //! leads. The controller's leader also plans the placement of replicas, and sets the members of its own Raft group.
 
 use super::change::Control;
+use super::purges::PurgeSchedule;
 use crate::task::blocking_if_large;
 use duramen_api::confirmed_catalogue::CONFIRM_TIMEOUT;
 use duramen_api::control::{ControlApi, ControlError};
@@ -102,6 +103,7 @@ struct ClusterMaintenanceTask {
     balance: BalanceParameters,
     /// The time at which the nodes were last asked for the usage figures in `balance`.
     measured_at: Option<Duration>,
+    purges: PurgeSchedule,
 }
 
 impl ClusterMaintenanceTask {
@@ -115,14 +117,16 @@ impl ClusterMaintenanceTask {
             balancer: Balancer::default(),
             balance: BalanceParameters::default(),
             measured_at: None,
+            purges: PurgeSchedule::default(),
         }
     }
 
     async fn run_round(&mut self, now: Duration, options: &MaintenanceOptions) {
-        let catalogue = self.control.catalogue_with_restoring();
+        let catalogue = self.control.catalogue_with_hidden();
         if !catalogue.is_founded() {
             return;
         }
+        self.purges.log_early_purges(&catalogue, self.control.leads(), &self.logger);
         self.report(&catalogue).await;
         if !self.control.leads() {
             self.down_since.clear();
@@ -140,6 +144,11 @@ impl ClusterMaintenanceTask {
                 self.propose(vec![Command::RaiseProtocol { protocol: PREVIOUS_PROTOCOL }]).await;
             }
             return;
+        }
+        let clock = &*self.control.parts().clock;
+        let purges = self.purges.due(&catalogue, &inputs.snapshot, clock, now, &self.logger).await;
+        if !purges.is_empty() {
+            return self.propose(purges).await;
         }
         if !self.balancer.is_due(now)
             && self
@@ -243,7 +252,7 @@ impl ClusterMaintenanceTask {
             self.balance.usage = usage;
         }
         // Plan with the latest catalogue, because it may have changed while the usage statistics were being collected.
-        plan(self.control.catalogue_with_restoring(), self.balance.clone()).await
+        plan(self.control.catalogue_with_hidden(), self.balance.clone()).await
     }
 
     fn log_failure(&self, what: &'static str, error: &ControlError) {
@@ -300,7 +309,7 @@ impl ClusterMaintenanceTask {
             }
             self.confirmed_term = Some(term);
         }
-        Some(self.control.catalogue_with_restoring())
+        Some(self.control.catalogue_with_hidden())
     }
 
     /// Sets the desired members of the controller's Raft group.

@@ -10,6 +10,7 @@ mod confirmations;
 mod follow;
 mod formation;
 mod maintenance;
+mod purges;
 mod route;
 mod topic_checks;
 

@@ -27,11 +27,12 @@ impl Control {
     pub(super) fn check_case_conflict(&self, command: &Command) -> Result<(), Rejection> {
         let (Command::CreateTopic { name, .. }
         | Command::CreateTopicOn { name, .. }
+        | Command::UndeleteTopic { to: name, .. }
         | Command::Restore(RestoreStep::Begin { name, .. })) = command
         else {
             return Ok(());
         };
-        let catalogue = self.catalogue_with_restoring();
+        let catalogue = self.catalogue_with_hidden();
         if !self.disk_ignores_case() || catalogue.topics.contains_key(name) {
             return Ok(());
         }

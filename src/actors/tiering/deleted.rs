@@ -34,7 +34,7 @@ impl TieringActorDeps {
                 sweep(
                     &self.store,
                     cluster,
-                    &self.control.catalogue_with_restoring(),
+                    &self.control.catalogue_with_hidden(),
                     self.clock.wall(),
                 )
                 .await
@@ -66,8 +66,7 @@ async fn sweep(
     let mut removed = 0;
     for prefix in request(LONG_REQUEST_TIMEOUT, Box::pin(store.list_prefixes(cluster))).await? {
         let Some(number) = last_number::<u32>(&prefix) else { continue };
-        let is_live = catalogue.topics.by_id(TopicId(number)).is_some();
-        if is_live || number > catalogue.last_topic {
+        if !catalogue.is_purged(TopicId(number)) {
             continue;
         }
         let topic = format!("{cluster}/{number}");
@@ -115,6 +114,7 @@ mod tests {
             settings: TopicSettings::default(),
             partitions: Vec::new(),
             resized: None,
+            deletion: None,
         };
         let topics = [(TopicName::new("t").unwrap(), live)].into_iter().collect();
         let catalogue = Catalogue { last_topic: 10, topics, ..Catalogue::default() };

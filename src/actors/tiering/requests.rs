@@ -139,7 +139,8 @@ impl StoreRequestExecutor<'_> {
         let Ok(catalogue) = ConfirmedCatalogue::read(&*self.node.control).await else {
             return false;
         };
-        let topic = catalogue.topics.get(&config.topic);
+        let id = config.group.partition().map(|(topic, _)| topic);
+        let topic = catalogue.topics.get(&config.topic).filter(|topic| Some(topic.id) == id);
         topic.is_some_and(|topic| {
             topic.settings.for_replica(topic.replication_factor, catalogue.protocol)
                 == config.settings

@@ -71,7 +71,7 @@ pub(super) fn explain_retained_file(
         ),
         next: "it is erased once that partition has started again, or its replica is gone".into(),
         advice: format!(
-            "bring it back, repair it, or delete its topic: duramen explain partition {partition}"
+            "bring it back, repair it, or purge its topic: duramen explain partition {partition}"
         ),
         ..Explanation::blank(&path(facts), Reason::ServiceFailing)
     })

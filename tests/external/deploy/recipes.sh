@@ -57,6 +57,8 @@ renders '"acl","add","backup"' -f tests/external/deploy/buckets.yaml || fail "th
 isolated python3 tests/external/deploy/own_secrets.py
 renders 'requiredDuringScheduling.*kubernetes.io/hostname' || fail "all replicas can be on one machine"
 ! renders requiredDuringScheduling --set sharedMachines=true || fail "the chart cannot run on one machine"
+renders 'FIRST_DELETION_GRACE, value: 24h' || fail "a new cluster erases deleted topics at once"
+! renders FIRST_DELETION_GRACE --set settings.cluster.first_deletion_grace=none || fail "the chart overrides a grace period"
 renders startupProbe || fail "the kubelet would kill a node that starts slowly"
 renders 'successThreshold: 6$' || fail "a rolling restart does not pause"
 renders '/readyz?caught_up' || fail "a pod is ready before it has caught up"

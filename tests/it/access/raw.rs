@@ -15,10 +15,11 @@ use tonic::{Request, Status, Streaming};
 
 /// Any authenticated client may call these, as in proglog and in Kafka. It sees only topics that it has a permission
 /// for.
-pub const OPEN_TO_THE_KNOWN: [&str; 10] = [
+pub const OPEN_TO_THE_KNOWN: [&str; 11] = [
     "/log.v1.Log/GetServers",
     "/duramen.v1.Log/Metadata",
     "/duramen.v1.Admin/ListTopics",
+    "/duramen.v1.Admin/ListDeletedTopics",
     "/duramen.v1.Admin/ListLimits",
     "/duramen.v1.Manifests/Plan",
     "/duramen.v1.Manifests/Export",

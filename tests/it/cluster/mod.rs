@@ -33,6 +33,7 @@ mod settings_changes;
 mod shortened;
 mod sick_nodes;
 mod small_segments;
+mod undelete;
 mod unequal_settings;
 mod zones;
 

@@ -199,7 +199,12 @@ fn a_late_deletion_spares_a_newer_topic_of_the_same_name() {
     for line in ["topic delete orders --yes", "topic create orders", "produce orders one"] {
         at(&address, line);
     }
-    duramen::testing::block_on(control.change(Command::DeleteTopicById { name, id })).unwrap_err();
+    duramen::testing::block_on(control.change(Command::DeleteTopicById {
+        name,
+        id,
+        at: Default::default(),
+    }))
+    .unwrap_err();
     assert_eq!(records(&address, "orders").len(), 1);
 }
 

@@ -210,7 +210,7 @@ pub async fn apply_change<T>(
 }
 
 /// Repeats an administrative call until it succeeds, and returns when no earlier attempt can take effect any more.
-async fn apply_conclusively<T>(
+pub async fn apply_conclusively<T>(
     cluster: &Cluster,
     what: &str,
     call: impl AsyncFn(Admin) -> Result<T, ClientError>,

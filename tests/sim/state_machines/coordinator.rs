@@ -16,7 +16,7 @@ use duramen_model::{TopicId, TopicName};
 use duramen_services::groups::{
     AssignableTopic, ClusterTopicsSnapshot, GroupCoordinatorOptions,
     GroupCoordinatorRequest as Request, GroupCoordinatorResponse as Response,
-    GroupCoordinatorState, TopicIds, TopicLookup, TopicMetadataVersion,
+    GroupCoordinatorState, TopicLookup, TopicMetadataVersion, TopicStatus,
 };
 use duramen_services::state_machine::PendingRequestId;
 use std::collections::BTreeMap;
@@ -53,11 +53,16 @@ impl TopicLookup for SharedCatalogue {
         true
     }
 
-    fn find(&self, name: &TopicName) -> TopicIds {
+    fn id_of(&self, name: &TopicName) -> Option<TopicId> {
+        self.0.lock().unwrap().ids.get(name.as_str()).copied()
+    }
+
+    fn status(&self, topic: TopicId) -> TopicStatus {
         let catalogue = self.0.lock().unwrap();
-        TopicIds {
-            current: catalogue.ids.get(name.as_str()).copied(),
-            newest: TopicId(catalogue.newest),
+        match catalogue.ids.iter().find(|(_, id)| **id == topic) {
+            Some((name, _)) => TopicStatus::Named(topic_name(name)),
+            None if topic.0 > catalogue.newest => TopicStatus::NotKnownYet,
+            None => TopicStatus::Purged,
         }
     }
 
@@ -65,7 +70,7 @@ impl TopicLookup for SharedCatalogue {
         let catalogue = self.0.lock().unwrap();
         TopicMetadataVersion {
             newest: TopicId(catalogue.newest),
-            deleted: catalogue.newest as usize - catalogue.ids.len(),
+            deletions: u64::from(catalogue.newest) - catalogue.ids.len() as u64,
         }
     }
 
@@ -77,7 +82,7 @@ impl TopicLookup for SharedCatalogue {
             partitions: catalogue.partitions,
             is_namespace: false,
         });
-        Some(ClusterTopicsSnapshot::new(catalogue.newest, topics.collect()))
+        Some(ClusterTopicsSnapshot::new(catalogue.newest, 0, topics.collect()))
     }
 }
 

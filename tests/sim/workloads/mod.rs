@@ -19,6 +19,7 @@ pub mod shares;
 pub mod single_transaction;
 mod topics;
 pub mod transactions;
+mod undeletes;
 
 use crate::cluster::Cluster;
 use crate::plan::Shape;
@@ -52,6 +53,7 @@ pub static ALL: &[Kind] = &[
     queue::KIND,
     restores::KIND,
     interleaving::KIND,
+    undeletes::KIND,
 ];
 
 /// Shows on small histories that the larger checks can fail.

@@ -136,8 +136,8 @@ export function deleteTopic(name) {
   const consequence = () =>
     h("p.notice.bad", {}, `This deletes the topic ${name} with all its records, on every node.`);
   askToDelete(`Delete ${name}`, consequence, name, async () => {
-    await call("Admin/DeleteTopic", { name });
+    const { kept } = await call("Admin/DeleteTopic", { name });
     location.hash = href("topics");
-    return `Deleted the topic ${name}`;
+    return `Deleted the topic ${name}${kept ? `. To undo that, run: duramen topic undelete ${name}` : ""}`;
   });
 }

@@ -136,7 +136,7 @@ async fn create_one(
 ) -> Result<NewTopicSummary, KafkaError> {
     let name = check_may_change(session, Action::Create, &request.name)?;
     until_current_within(session, deadline).await?;
-    let catalogue = session.app.control.catalogue_with_restoring();
+    let catalogue = session.app.control.catalogue_with_hidden();
     let limits = &session.app.limits;
     let unused = catalogue.check_not_restoring(&name, RejectionKind::Exists);
     unused.map_err(|error| (Code::TopicAlreadyExists, error.message))?;

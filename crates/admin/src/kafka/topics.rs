@@ -57,7 +57,7 @@ pub fn check_may_change(
 
 /// Makes the controller's checks for the command of a `validate_only` request, which never reaches the controller.
 pub fn check_trial(session: &KafkaSession, command: &Command) -> Result<(), KafkaError> {
-    let catalogue = session.app.control.catalogue_with_restoring();
+    let catalogue = session.app.control.catalogue_with_hidden();
     let checked =
         catalogue.check_copies_min(command).and_then(|()| catalogue.check_limits(command));
     checked.map_err(|rejection| topic_error_to_kafka(&rejection.into()))

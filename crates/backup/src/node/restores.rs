@@ -34,7 +34,7 @@ impl TopicRestoreService {
         if !self.control.image().has_loaded() {
             return Err(unknown());
         }
-        let catalogue = self.control.catalogue_with_restoring();
+        let catalogue = self.control.catalogue_with_hidden();
         let found = catalogue.restoring().find(|(_, it, _)| it.id.0 == topic);
         let (name, topic, _) = found.ok_or_else(unknown)?;
         let placement = topic.partitions.get(partition as usize).ok_or_else(unknown)?;

@@ -76,9 +76,10 @@ impl SurvivorDirectory {
         }
         let catalogue = replay.catalogue().filter(|catalogue| catalogue.is_founded()).cloned();
         let catalogue = catalogue.ok_or_else(|| invalid(&"this node has not received it yet"))?;
+        let none = Catalogue::default();
         Ok(SurvivingMetadata {
             node: self.node,
-            catalogue: catalogue.without_restoring().unwrap_or(catalogue),
+            catalogue: catalogue.without_hidden((&none, &none)).unwrap_or(catalogue),
             last_entry: log.last_entry(),
         })
     }

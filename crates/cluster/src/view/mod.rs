@@ -283,8 +283,10 @@ impl ClusterView {
         }));
         status.notes.extend(self.recovery_note(&catalogue, &snapshot).map(String::from));
         status.notes.extend(unmatchable_subjects_note(&catalogue));
-        status.notes.extend(blocked_placement_notes(&catalogue, snapshot));
-        let all = self.control.catalogue_with_restoring();
+        let all = self.control.catalogue_with_hidden();
+        // A node that leaves waits for the replicas of deleted topics too.
+        let placed = if all.deleted_topics().next().is_some() { &all } else { &catalogue };
+        status.notes.extend(blocked_placement_notes(placed, snapshot));
         status
             .notes
             .extend(all.restoring().map(|(name, _, origin)| restoring_message(name, origin)));

@@ -2,6 +2,7 @@
 //!
 //! Start at `run`. This file implements `status`; the others have their own modules.
 
+mod deletion_grace;
 mod finish_upgrade;
 mod health;
 mod init;
@@ -41,6 +42,10 @@ enum ClusterCommand {
     ///
     /// Queries all members, and also prints how many more node failures the cluster can tolerate.
     Health(ClusterHealthArgs),
+    /// Show or set the time for which a deleted topic can be undeleted.
+    ///
+    /// A change applies to the topics that are deleted afterwards.
+    DeletionGrace(deletion_grace::DeletionGraceArgs),
     /// Finish an upgrade: switch to the new version's protocol, once all nodes run that version.
     ///
     /// Until then, each node can be rolled back to its previous version. If the new version's rules would lock clients
@@ -68,6 +73,7 @@ pub fn run(args: ClusterArgs) -> Result<(), Failure> {
         }
         ClusterCommand::Health(health) => block_on(health.run()),
         ClusterCommand::Recover(recover) => block_on(recover.run()),
+        ClusterCommand::DeletionGrace(grace) => deletion_grace::run(&grace),
         ClusterCommand::FinishUpgrade(finish) => finish_upgrade::run(finish),
     }
 }

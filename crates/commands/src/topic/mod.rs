@@ -1,20 +1,21 @@
-//! `duramen topic`: creates, lists, describes, alters, compacts and deletes topics, and transfers leadership.
+//! `duramen topic`: creates, lists, describes, alters, compacts, deletes and undeletes topics, and transfers leadership.
 
 mod compact;
+pub(crate) mod deletion;
 
 use crate::support::admin::ClusterCommonArgs;
 use crate::support::consent::UserConfirmation;
 use crate::support::names::NodeNamesById;
-use crate::support::stdout;
 use crate::support::table::{align, dash};
 use crate::{Failure, FailureClass};
 use clap::{Args, Subcommand};
 use compact::TopicCompactArgs;
+use deletion::{TopicDeleteArgs, TopicUndeleteArgs};
 use duramen_client::wire::notes::two_replicas_warning;
 use duramen_client::wire::pb::duramen::v1::{
-    AlterTopicRequest, CreateTopicRequest, DeleteTopicRequest, DescribeCompactionRequest,
-    DescribeTopicRequest, ListTopicsRequest, ListTopicsResponse, PartitionPlacement,
-    TopicCompaction, TopicDescription, TopicSettings, TransferLeaderRequest,
+    AlterTopicRequest, CreateTopicRequest, DescribeCompactionRequest, DescribeTopicRequest,
+    ListTopicsRequest, ListTopicsResponse, PartitionPlacement, TopicCompaction, TopicDescription,
+    TopicSettings, TransferLeaderRequest,
 };
 use duramen_metadata::cluster;
 use duramen_model::DetailedReason;
@@ -47,7 +48,11 @@ enum TopicCommand {
     /// Compact a topic now, on all replicas, including the records in its open segments.
     Compact(TopicCompactArgs),
     /// Delete a topic with all its records.
+    ///
+    /// If the cluster has a grace period (`duramen cluster deletion-grace`), the topic can be undeleted for that time.
     Delete(TopicDeleteArgs),
+    /// Bring a deleted topic back, with its records, settings and committed offsets.
+    Undelete(TopicUndeleteArgs),
     /// Move the leadership of a partition to another replica, and wait until it has moved.
     Transfer(TopicTransferArgs),
 }
@@ -79,6 +84,9 @@ struct TopicCreateArgs {
 
 #[derive(Debug, Args)]
 struct TopicListArgs {
+    /// List the deleted topics that can be undeleted instead.
+    #[arg(long)]
+    deleted: bool,
     #[command(flatten)]
     common: ClusterCommonArgs,
 }
@@ -106,17 +114,6 @@ struct TopicAlterArgs {
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = setting)]
     settings: Vec<(String, String)>,
     /// Do not check whether the new settings delete records, and do not ask.
-    #[arg(short, long)]
-    yes: bool,
-    #[command(flatten)]
-    common: ClusterCommonArgs,
-}
-
-#[derive(Debug, Args)]
-struct TopicDeleteArgs {
-    /// The topic.
-    name: String,
-    /// Do not ask for confirmation.
     #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
@@ -195,9 +192,10 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
             let (created, names) = created?;
             warn_of_two_replicas(&created.name, created.replication_factor);
             names.print(common.output_format, &created, as_text)?;
-            if no_wait { Ok(()) } else { check_has_leaders(&created) }
+            if no_wait { Ok(()) } else { check_has_leaders(&created, "created") }
         }
-        TopicCommand::List(TopicListArgs { common }) => {
+        TopicCommand::List(TopicListArgs { deleted: true, common }) => deletion::list(&common),
+        TopicCommand::List(TopicListArgs { deleted: false, common }) => {
             let (listed, names) = common.request_blocking_with_names(async |admin| {
                 admin.list_topics(ListTopicsRequest {}).await
             })?;
@@ -253,19 +251,8 @@ pub fn run(args: TopicArgs) -> Result<(), Failure> {
             names.print(common.output_format, &topic, as_text)
         }
         TopicCommand::Compact(args) => compact::run(args),
-        TopicCommand::Delete(TopicDeleteArgs { name, yes, common }) => {
-            let what = format!("this deletes the topic {name} with all its records, on every node");
-            let consent = UserConfirmation::obtain(&what, &name, yes)?;
-            let request = DeleteTopicRequest { name: name.clone() };
-            common.request_blocking(async |admin| admin.delete_topic(request).await)?;
-            consent.print_note(&format!(
-                "topic {name} was deleted with all its records, on every node"
-            ));
-            if common.output_format.is_json() {
-                return stdout::write_json(&format!("{}\n", serde_json::json!({"deleted": name})));
-            }
-            stdout::write_text(&format!("topic {name} is deleted\n"))
-        }
+        TopicCommand::Delete(args) => deletion::delete(args),
+        TopicCommand::Undelete(args) => deletion::undelete(args),
         TopicCommand::Transfer(TopicTransferArgs { place: (topic, partition), to, common }) => {
             let request = TransferLeaderRequest { topic: topic.clone(), partition, to };
             let (done, names) = common
@@ -323,8 +310,8 @@ fn describe(TopicDescribeArgs { name, common }: TopicDescribeArgs) -> Result<(),
     )
 }
 
-/// Fails if any partition of the new topic has no leader.
-pub(crate) fn check_has_leaders(created: &TopicDescription) -> Result<(), Failure> {
+/// Fails if any partition of a new or undeleted topic has no leader.
+pub(crate) fn check_has_leaders(created: &TopicDescription, verb: &str) -> Result<(), Failure> {
     let leaderless = created.partitions.iter().filter(|partition| partition.leader == 0);
     let count = leaderless.count();
     if count == 0 {
@@ -333,7 +320,7 @@ pub(crate) fn check_has_leaders(created: &TopicDescription) -> Result<(), Failur
     let name = &created.name;
     let all = created.partitions.len();
     let text =
-        format!("topic {name} was created, but {count} of its {all} partitions have no leader");
+        format!("topic {name} was {verb}, but {count} of its {all} partitions have no leader");
     Err(Failure::new(FailureClass::Temporary, text).advice(format!(
         "`duramen topic describe {name}` shows the leaders, `duramen cluster health` the problems"
     )))

@@ -73,6 +73,11 @@ pub const METHODS: &[Method] = &[
     row("duramen.v1.Admin/CreateTopic", Topic(Create)).label("create_topic"),
     row("duramen.v1.Admin/AlterTopic", Topic(Alter)).label("alter_topic"),
     row("duramen.v1.Admin/DeleteTopic", Topic(Delete)).label("delete_topic"),
+    row("duramen.v1.Admin/PurgeTopic", Topic(Delete)).label("purge_topic"),
+    // The handler accepts `admin`, or `consume` on the old name with `create` on the new one.
+    row("duramen.v1.Admin/UndeleteTopic", Topic(Create)).label("undelete_topic"),
+    row("duramen.v1.Admin/ListDeletedTopics", Authenticated).label("list_deleted_topics"),
+    row("duramen.v1.Admin/SetDeletionGrace", Cluster(Admin)).label("set_deletion_grace"),
     row("duramen.v1.Admin/DescribeTopic", Topic(Describe)).label("describe_topic"),
     row("duramen.v1.Admin/ListTopics", Authenticated).label("list_topics"),
     row("duramen.v1.Admin/CompactTopic", Topic(Alter)).label("compact_topic"),

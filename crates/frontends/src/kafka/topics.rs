@@ -127,7 +127,7 @@ impl KafkaSession {
         let KafkaLimits { partitions, replication_factor, .. } = self.app.limits;
         // Reject the topic early if it is being restored, or if the cluster has no room for its partitions. This keeps
         // a command that is bound to fail out of the controller's log.
-        let catalogue = self.app.control.catalogue_with_restoring();
+        let catalogue = self.app.control.catalogue_with_hidden();
         catalogue.check_not_restoring(&topic, RejectionKind::Exists).map_err(|_| unknown)?;
         catalogue
             .check_room(partitions)

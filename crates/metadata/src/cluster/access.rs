@@ -89,6 +89,12 @@ impl Access {
         protocol: u32,
     ) -> Result<(), Rejection> {
         let Some((action, object)) = command.needs() else { return Ok(()) };
+        if let Command::UndeleteTopic { name, .. } = command {
+            return self.check(by, Action::Admin, ANYONE).or_else(|_| {
+                self.check(by, Action::Consume, name.as_str())?;
+                self.check(by, action, object)
+            });
+        }
         if action != Action::Alter {
             return self.check(by, action, object);
         }

@@ -1,14 +1,18 @@
 //! The catalogue: the cluster metadata that the controller's Raft group replicates. Every node has a full copy.
 
 use super::access::Access;
+use super::deletion::{Deletion, Deletions};
 use super::limits::LimitsByPrefix;
 use super::overrides::PlacementOverrides;
 use super::quotas::Quotas;
 use super::recovery::Recoveries;
 use super::revocations::Revocations;
 use super::shards::Shards;
+use super::tables::KEY_INDEX;
+use super::topic_settings::{CLEANUP, CLEANUP_NONE};
 use super::topic_table::TopicTable;
 use super::users::Users;
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_model::DirectoryToken;
 use duramen_model::{
     Feature, GroupId, NodeId, NodeNames, NodeNotFound, Offset, PREVIOUS_PROTOCOL, ReplicaId,
@@ -43,6 +47,7 @@ pub struct Catalogue {
     pub users: Arc<Users>,
     pub quotas: Arc<Quotas>,
     pub limits: Arc<LimitsByPrefix>,
+    pub deletions: Arc<Deletions>,
     pub revocations: Arc<Revocations>,
     /// The rate at which each node may copy records for new and lagging replicas.
     pub copy_bytes_per_second: Option<NonZeroU64>,
@@ -117,6 +122,9 @@ pub struct Topic {
     /// The shard counts, if this topic stores a work queue namespace that has been resized; see [`Topic::shards`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resized: Option<Shards>,
+    /// Set while the topic is deleted, but can still be undeleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deletion: Option<Deletion>,
 }
 
 /// The setting that marks a topic as internal. Its value names the service that keeps its state there. No topic names
@@ -127,6 +135,11 @@ impl Topic {
     /// Returns the service that keeps its state in this topic, or `None` for a user topic.
     pub fn internal(&self) -> Option<&str> {
         self.settings.0.get(INTERNAL).map(String::as_str)
+    }
+
+    /// Returns whether clients and backups must not see the topic, because it is deleted or being restored.
+    pub fn is_hidden(&self) -> bool {
+        self.deletion.is_some() || self.settings.restoring().is_some()
     }
 }
 
@@ -195,7 +208,33 @@ pub struct Hosted<'c> {
     pub replication_factor: u32,
 }
 
+impl Hosted<'_> {
+    /// Returns the settings with which the replica runs. A deleted topic loses no record, and needs no key index.
+    pub fn replica_settings(&self, protocol: u32) -> TopicSettings {
+        if !self.topic.is_of_deleted() {
+            return self.settings.for_replica(self.replication_factor, protocol);
+        }
+        let mut settings = self.settings.clone();
+        settings.0.insert(CLEANUP.into(), CLEANUP_NONE.into());
+        settings.0.remove(KEY_INDEX);
+        settings.update_hidden(&TopicSettings::default(), protocol);
+        settings
+    }
+}
+
 impl Catalogue {
+    /// Returns a copy without the [hidden](Topic::is_hidden) topics, or `None` if there are none. `earlier` is any other
+    /// catalogue with its own such copy, and makes the time proportional to what has changed since.
+    pub fn without_hidden(&self, earlier: (&Self, &Self)) -> Option<Self> {
+        let shows_restoring = is_injected(InjectedBug::ShowRestoringTopics);
+        let is_hidden = |it: &Topic| it.deletion.is_some() || it.is_hidden() && !shows_restoring;
+        let mut candidates = self.topics.deleted().chain(self.topics.restoring().map(|it| it.1));
+        candidates.any(is_hidden).then(|| {
+            let topics = self.topics.filtered(is_hidden, (&earlier.0.topics, &earlier.1.topics));
+            Self { topics, ..self.clone() }
+        })
+    }
+
     /// Returns whether the cluster's protocol version has `feature`.
     pub fn supports(&self, feature: Feature) -> bool {
         feature.is_in(self.protocol)
@@ -208,20 +247,17 @@ impl Catalogue {
 
     /// Returns the replicas that are assigned to `node`.
     pub fn hosted_by(&self, node: NodeId) -> impl Iterator<Item = Hosted<'_>> {
-        self.topics.iter().flat_map(move |(name, topic)| {
-            (0u32..).zip(&topic.partitions).flat_map(move |(partition, placement)| {
-                let group = GroupId::partition_of(topic.id, partition);
-                let here = placement.replicas.iter().filter(move |r| r.id.node() == node);
-                here.map(move |replica| Hosted {
-                    topic: name,
-                    group,
-                    partition,
-                    replica: *replica,
-                    settings: &topic.settings,
-                    replication_factor: topic.replication_factor,
-                })
-            })
-        })
+        self.partitions().filter_map(move |(group, ..)| self.hosted(group, node))
+    }
+
+    /// Returns the replica of a partition that is assigned to `node`.
+    pub fn hosted(&self, group: GroupId, node: NodeId) -> Option<Hosted<'_>> {
+        let (id, partition) = group.partition()?;
+        let (name, topic) = self.topics.by_id(id)?;
+        let replica = *topic.partitions.get(partition as usize)?.on(node)?;
+        let Topic { settings, replication_factor, .. } = topic;
+        let replication_factor = *replication_factor;
+        Some(Hosted { topic: name, group, partition, replica, settings, replication_factor })
     }
 
     /// Returns the placement of the partition with this Raft group id, or `None` if the id is unknown or belongs to the

@@ -2,12 +2,13 @@
 
 use super::access::AccessChange;
 use super::catalogue::TopicSettings;
+use super::deletion::PurgeCause;
 use super::record::PROTOCOL_MIN;
 use super::restoring::RestoreStep;
 use crate::access::{ANYONE, Action};
 use duramen_model::{
-    DetailedReason, Disposition, Feature, GroupId, NodeId, Offset, ReplicaId, Term, TopicId,
-    TopicName, released_texts,
+    DetailedReason, Disposition, Feature, GroupId, NodeId, Offset, ReplicaId, Term, Timestamp,
+    TopicId, TopicName, released_texts,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -61,17 +62,41 @@ pub enum Command {
         /// The nodes of each new partition, the preferred leader first.
         nodes: Vec<Vec<NodeId>>,
     },
-    /// Removes a topic with all its records.
+    /// Removes a topic with all its records at once, whatever the grace period is.
     DeleteTopic {
         /// The topic's name.
         name: TopicName,
     },
-    /// Like [`Command::DeleteTopic`], but is rejected if another topic has the name by now.
+    /// Deletes a topic, which is kept for the grace period. It is rejected if another topic has the name by now.
     DeleteTopicById {
         /// The topic's name.
         name: TopicName,
         /// The topic's id.
         id: TopicId,
+        /// The beginning of the grace period. The controller's leader fills it in.
+        at: Timestamp,
+    },
+    /// Removes a topic for good, whether it is live or deleted.
+    PurgeTopic {
+        /// The name that the topic has, or had when it was deleted.
+        name: TopicName,
+        id: TopicId,
+    },
+    /// The controller's own purge of a deleted topic.
+    PurgeDeleted {
+        /// The number of the deletion.
+        number: u64,
+        cause: PurgeCause,
+    },
+    /// Brings a deleted topic back.
+    UndeleteTopic {
+        /// The name that the topic had.
+        name: TopicName,
+        id: TopicId,
+        /// The name that it gets.
+        to: TopicName,
+        /// Replaces the topic's setting of this name.
+        retention_age: Option<String>,
     },
     /// Deletes the records before a given offset in each of the listed partitions, in whichever topic has the name
     /// when the command is applied. Use [`Command::DeleteRecordsById`] if the cluster's protocol supports it.
@@ -269,14 +294,15 @@ impl Command {
     /// commands that only nodes issue.
     pub fn needs(&self) -> Option<(Action, &str)> {
         match self {
-            Self::CreateTopic { name, .. } | Self::CreateTopicOn { name, .. } => {
-                Some((Action::Create, name.as_str()))
-            }
+            Self::CreateTopic { name, .. }
+            | Self::CreateTopicOn { name, .. }
+            | Self::UndeleteTopic { to: name, .. } => Some((Action::Create, name.as_str())),
             Self::AlterTopic { name, .. }
             | Self::AddPartitionsOn { name, .. }
             | Self::ResizeNamespace { name, .. } => Some((Action::Alter, name.as_str())),
             Self::DeleteTopic { name }
             | Self::DeleteTopicById { name, .. }
+            | Self::PurgeTopic { name, .. }
             | Self::DeleteRecords { name, .. }
             | Self::DeleteRecordsById { name, .. } => Some((Action::Delete, name.as_str())),
             Self::AddReplica { .. }
@@ -291,6 +317,7 @@ impl Command {
             | Self::GroupIs { .. }
             | Self::GroupsAre { .. }
             | Self::RetireShard { .. }
+            | Self::PurgeDeleted { .. }
             | Self::RaiseProtocol { .. } => None,
         }
     }
@@ -315,6 +342,9 @@ impl Command {
             Self::Restore(RestoreStep::Unfill { .. }) => Feature::RestoreUnfill,
             Self::Restore(_) => Feature::Restores,
             Self::DeleteTopicById { .. } => Feature::DeleteTopicById,
+            Self::PurgeTopic { .. } | Self::PurgeDeleted { .. } | Self::UndeleteTopic { .. } => {
+                Feature::Undelete
+            }
             Self::DeleteRecords { .. } => Feature::DeleteRecords,
             Self::DeleteRecordsById { .. } => Feature::DeleteRecordsById,
             Self::ResizeNamespace { .. } | Self::RetireShard { .. } => Feature::QueueShards,

@@ -160,7 +160,9 @@ impl Catalogue {
     /// Counts the topics and namespaces whose names have this prefix.
     pub fn usage_of(&self, prefix: &str) -> PrefixUsage {
         let topics = self.topics.with_prefix(prefix);
-        let counted = topics.filter(|(name, topic)| !topic.settings.belong_to_nodes(name));
+        let counted = topics.filter(|(name, topic)| {
+            topic.deletion.is_none() && !topic.settings.belong_to_nodes(name)
+        });
         counted.fold(PrefixUsage::default(), |sum, (_, topic)| PrefixUsage {
             topics: sum.topics + 1,
             partitions: sum.partitions + topic.partitions.len() as u32,
@@ -199,7 +201,22 @@ impl Catalogue {
                 })
             }
             Command::DeleteTopic { name } | Command::DeleteTopicById { name, .. } => {
-                self.check_deletion(name)
+                let topic = self.topics.get(name);
+                self.check_deletion(name, topic)
+            }
+            Command::PurgeTopic { name, id } => {
+                self.check_deletion(name, self.topics.by_id(*id).map(|(_, topic)| topic))
+            }
+            Command::UndeleteTopic { name, id, to, retention_age } => {
+                let undeleted = self.undeleted(name, *id, retention_age.as_deref());
+                let Some((topic, settings)) = undeleted.filter(|_| !self.topics.contains_key(to))
+                else {
+                    return Ok(());
+                };
+                // Under its own name, the topic need not meet limits that it did not meet before.
+                let before = if to == name { Shape::of(topic) } else { Shape::NONE };
+                let after = Shape::of(&Topic { settings, ..topic.clone() });
+                self.check_change(to, Shape { partitions: 0, ..before }, after)
             }
             _ => Ok(()),
         }
@@ -253,10 +270,9 @@ impl Catalogue {
         })
     }
 
-    fn check_deletion(&self, name: &TopicName) -> Result<(), Rejection> {
+    fn check_deletion(&self, name: &TopicName, topic: Option<&Topic>) -> Result<(), Rejection> {
         // Deleting a topic under restore only abandons the restore.
-        let is_protectable =
-            self.topics.get(name).is_some_and(|it| it.settings.restoring().is_none());
+        let is_protectable = topic.is_some_and(|it| it.settings.restoring().is_none());
         self.check_each_prefix(name, |prefix, limits| {
             (is_protectable && limits.deletion_protection).then(|| {
                 format!(

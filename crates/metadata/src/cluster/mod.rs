@@ -10,6 +10,7 @@ mod check;
 mod command;
 mod compaction;
 mod damage;
+mod deletion;
 mod hidden_settings;
 mod insync;
 mod internal_topics;
@@ -50,6 +51,7 @@ pub use check::{
 pub use command::{Command, GroupReport, NodeReport, Outcome, Rejection, RejectionKind};
 pub use compaction::{CompactionSettings, MAY_COMPACT, RECORD_BYTES};
 pub use damage::{DAMAGED_LABEL, damaged_label};
+pub use deletion::{Deletion, Deletions, EarlyPurge, PurgeCause};
 pub use hidden_settings::is_hidden_setting;
 pub use insync::acknowledged_copies;
 pub use internal_topics::INTERNAL_REPLICATION_MIN;

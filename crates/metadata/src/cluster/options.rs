@@ -7,12 +7,13 @@ use super::overrides::{PlacementChange, PlacementOverrides};
 use super::recovery::{Recoveries, RecoveryStep};
 use super::revocations::RevocationList;
 use duramen_model::DirectoryToken;
-use duramen_model::{Feature, GroupId, NodeId, Offset, TopicId};
+use duramen_model::{Feature, GroupId, NodeId, Offset, TopicId, format_duration};
 use serde::{Deserialize, Serialize};
 use std::mem::{replace, take};
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -37,6 +38,8 @@ pub enum OptionChange {
         prefix: String,
         limits: Option<TopicLimits>,
     },
+    /// Sets or removes the grace period, in milliseconds, of topics that are deleted from now on.
+    DeletionGrace(Option<NonZeroU64>),
 }
 
 impl Catalogue {
@@ -48,6 +51,10 @@ impl Catalogue {
             }
             OptionChange::Revocation(list) => Arc::make_mut(&mut self.revocations).add(list)?,
             OptionChange::Limits { prefix, limits } => self.set_limits(prefix, *limits)?,
+            OptionChange::DeletionGrace(ms) => {
+                self.set_deletion_grace(*ms)?;
+                true
+            }
             OptionChange::DirectoryToken(node, token) => {
                 self.expect_node(*node)?;
                 let stored = self.directory_tokens.entry(*node).or_default();
@@ -97,6 +104,7 @@ impl Catalogue {
     pub fn forget_old_cluster(&mut self) {
         (self.overrides, self.recoveries, self.directory_tokens, self.store_marker) =
             Default::default();
+        Arc::make_mut(&mut self.deletions).early_purges.clear();
     }
 }
 
@@ -114,6 +122,7 @@ impl OptionChange {
             Self::DirectoryToken(..) => catalogue.check_stores("a token", Feature::DirectoryTokens),
             Self::RestoredGaps { .. } => catalogue.check_stores("a gap", Feature::RestoredGaps),
             Self::Limits { .. } => catalogue.check_stores("limits", Feature::PrefixLimits),
+            Self::DeletionGrace(_) => catalogue.check_stores("a grace period", Feature::Undelete),
             Self::Recovery(_) => Recoveries::check_protocol(catalogue),
             Self::Revocation(_) => {
                 catalogue.check_stores("a revocation list", Feature::SharedRevocations)
@@ -129,6 +138,10 @@ impl OptionChange {
             Self::Limits { prefix, limits: None } => format!("limits of {prefix}*: delete"),
             Self::Limits { prefix, limits: Some(limits) } => {
                 format!("limits of {prefix}*: {}", serde_json::json!(limits))
+            }
+            Self::DeletionGrace(ms) => {
+                let period = ms.map(|ms| format_duration(Duration::from_millis(ms.get())));
+                format!("grace period of deleted topics: {}", period.as_deref().unwrap_or("none"))
             }
             Self::Placement(change) => change.describe(catalogue),
             Self::Recovery(step) => step.describe(catalogue),

@@ -24,6 +24,7 @@ const ABSENT_MAX: usize = 1_000;
 
 /// A record in the controller's log.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(clippy::large_enum_variant, reason = "records are handled one at a time")]
 pub enum CatalogueRecord {
     Command {
         command: Command,

@@ -15,7 +15,6 @@ use super::catalogue::{
 use super::command::{Outcome, Rejection, RejectionKind};
 use super::hidden_settings::describes_cluster;
 use super::tables::TABLE_PARTITIONS;
-use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_model::{NodeId, Offset, ReplicaId, TERM_STEP, Term, TopicId, TopicName, is_majority};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -97,19 +96,6 @@ impl Catalogue {
     pub fn restoring(&self) -> impl Iterator<Item = (&TopicName, &Topic, &str)> {
         let topics = self.topics.restoring();
         topics.filter_map(|(name, topic)| Some((name, topic, topic.settings.restoring()?)))
-    }
-
-    /// Returns a copy of the catalogue without the topics that are being restored, for use by clients and backups.
-    /// Returns `None` if there are no such topics, in which case the catalogue can be used as it is.
-    pub fn without_restoring(&self) -> Option<Self> {
-        if self.restoring().next().is_none() || is_injected(InjectedBug::ShowRestoringTopics) {
-            return None;
-        }
-        let mut visible = self.clone();
-        for (name, _) in self.topics.restoring() {
-            visible.topics.remove(name);
-        }
-        Some(visible)
     }
 
     /// Returns whether a majority of the partition's desired replicas have its records.

@@ -4,6 +4,7 @@
 use super::access::Access;
 use super::catalogue::{Catalogue, GroupMembers, Node, Topic, TopicSettings};
 use super::command::Command;
+use super::deletion::Deletions;
 use super::limits::LimitsByPrefix;
 use super::overrides::PlacementOverrides;
 use super::quotas::Quotas;
@@ -63,6 +64,8 @@ struct StoredOptions {
     directory_tokens: BTreeMap<NodeId, DirectoryToken>,
     #[serde(default, skip_serializing_if = "is_default")]
     limits: Arc<LimitsByPrefix>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    deletions: Arc<Deletions>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
@@ -83,6 +86,7 @@ impl Catalogue {
             users,
             quotas,
             limits,
+            deletions,
             revocations,
             copy_bytes_per_second,
             overrides,
@@ -106,6 +110,7 @@ impl Catalogue {
             revocations,
             directory_tokens,
             limits,
+            deletions,
         };
         let Users { generation, seed, by_name } = Arc::unwrap_or_clone(users);
         let users = StoredUsers { generation, seed, by_name, quotas, options };
@@ -136,6 +141,7 @@ impl Catalogue {
             users: Arc::new(Users { generation, seed, by_name }),
             quotas,
             limits: options.limits,
+            deletions: options.deletions,
             revocations: options.revocations,
             copy_bytes_per_second: options.copy_bytes_per_second,
             overrides: options.overrides,

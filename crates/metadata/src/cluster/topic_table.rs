@@ -24,7 +24,10 @@ struct Indexes {
     internal: OrdSet<TopicName>,
     restoring: OrdSet<TopicName>,
     compacted: OrdSet<TopicName>,
+    /// The deleted topics, by the number of their deletion.
+    deleted: OrdMap<u64, TopicName>,
     partition_count: usize,
+    deleted_partition_count: usize,
     loads: NodeLoads,
 }
 
@@ -86,6 +89,39 @@ impl TopicTable {
     /// Returns the topics whose settings ask for compaction.
     pub fn compacted(&self) -> impl Iterator<Item = (&TopicName, &Topic)> {
         self.indexes.compacted.iter().filter_map(|name| self.get_key_value(name))
+    }
+
+    /// Returns the deleted topics, in the order of their deletions.
+    pub fn deleted(&self) -> impl DoubleEndedIterator<Item = &Topic> {
+        self.indexes.deleted.values().filter_map(|name| self.get(name))
+    }
+
+    pub fn by_deletion(&self, number: u64) -> Option<&Topic> {
+        self.get(self.indexes.deleted.get(&number)?)
+    }
+
+    /// Returns the part of [`TopicTable::partition_count`] that belongs to deleted topics.
+    pub(super) fn deleted_partition_count(&self) -> usize {
+        self.indexes.deleted_partition_count
+    }
+
+    /// Returns the table without some topics, by updating the result for an `earlier` table.
+    pub(super) fn filtered(
+        &self,
+        is_left_out: impl Fn(&Topic) -> bool,
+        (earlier, its_result): (&Self, &Self),
+    ) -> Self {
+        let mut result = its_result.clone();
+        // An id may move from one name to another, so all old entries must go first.
+        let changed: Vec<_> = self.changed_since(earlier).collect();
+        changed.iter().for_each(|name| _ = result.remove(*name));
+        for name in changed {
+            if let Some(topic) = self.by_name.get(name).filter(|topic| !is_left_out(topic)) {
+                result.indexes.add(name, topic);
+                result.by_name.insert(name.clone(), Arc::clone(topic));
+            }
+        }
+        result
     }
 
     pub fn len(&self) -> usize {
@@ -187,6 +223,10 @@ impl Indexes {
         if topic.settings.asks_compaction() {
             self.compacted.insert(name.clone());
         }
+        if let Some(deletion) = &topic.deletion {
+            self.deleted.insert(deletion.number, name.clone());
+            self.deleted_partition_count += topic.partitions.len();
+        }
         self.partition_count += topic.partitions.len();
         topic.partitions.iter().for_each(|placement| self.loads.add_placement(placement));
     }
@@ -196,6 +236,10 @@ impl Indexes {
         self.internal.remove(name);
         self.compacted.remove(name);
         self.restoring.remove(name);
+        if let Some(deletion) = &topic.deletion {
+            self.deleted.remove(&deletion.number);
+            self.deleted_partition_count -= topic.partitions.len();
+        }
         self.partition_count -= topic.partitions.len();
         topic.partitions.iter().for_each(|placement| self.loads.remove_placement(placement));
     }
@@ -312,7 +356,7 @@ mod tests {
         let setting = [INTERNAL, RESTORING, "cleanup", "plugins"][chance.below(4) as usize];
         let settings = TopicSettings([(setting.into(), "compact".into())].into());
         let partitions = (0..=chance.below(3)).map(|_| draw_placement(chance)).collect();
-        Topic { id, replication_factor: 3, settings, partitions, resized: None }
+        Topic { id, replication_factor: 3, settings, partitions, resized: None, deletion: None }
     }
 
     #[test]

@@ -391,6 +391,9 @@ settings! {
         /// Default number of replicas per partition, for new topics that do not specify one. If the cluster has fewer
         /// nodes, each node holds one replica until more nodes join.
         replication_factor: u32 = 3, in 1..=7;
+        /// Time for which a new cluster keeps a deleted topic, so that it can be undeleted. If none, a deleted topic is
+        /// erased at once. Has no effect on an existing cluster, where `duramen cluster deletion-grace` sets it.
+        first_deletion_grace: Option<Duration> = None, in secs(1)..=days(365);
     }
 
     /// The queues of messages to other nodes.

@@ -313,6 +313,10 @@ impl FormationHost for ClusterComponentStarter {
         admin.into_iter().flat_map(AccessChange::first_for).map(Command::Access).collect()
     }
 
+    fn first_deletion_grace(&self) -> Option<std::time::Duration> {
+        self.context.settings.cluster.first_deletion_grace
+    }
+
     fn meet(&self, members: &[KnownMember]) {
         let members = members.iter().cloned();
         let listed = members.map(|KnownMember { node, uuid, rpc_addr, name }| {

@@ -245,7 +245,7 @@ impl<S: ServiceStateMachine> PerPartitionServiceActors<S> {
         logger: &Logger,
     ) {
         let image = self.topics.control().image();
-        let catalogue = image.with_restoring();
+        let catalogue = image.with_hidden();
         if !image.has_loaded() || self.topics_in(catalogue).next().is_some() {
             return;
         }

@@ -72,6 +72,7 @@ impl ReadOnlyMirrorCatalogue {
             settings: TopicSettings::default(),
             partitions: (0..partitions).map(placement).collect(),
             resized: None,
+            deletion: None,
         };
         Catalogue {
             cluster_id: source.cluster_id.clone(),

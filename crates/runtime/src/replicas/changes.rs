@@ -1,40 +1,21 @@
 //! Finds the topics that differ between two catalogues, so that the node reconciles only the replicas of those topics.
 
-use duramen_metadata::cluster::{Catalogue, Hosted, Placement};
-use duramen_model::{GroupId, NodeId, ReplicaId, TopicName};
-use std::collections::{BTreeMap, BTreeSet};
+use duramen_metadata::cluster::{Catalogue, Hosted};
+use duramen_model::{GroupId, NodeId, TopicName};
+use std::collections::BTreeSet;
 
-/// The replicas and placements that a catalogue plans for some topics.
-#[derive(Default)]
-pub(super) struct PlannedReplicas<'c> {
-    /// The replicas that the catalogue assigns to this node.
-    pub wanted: BTreeMap<ReplicaId, Hosted<'c>>,
-    pub placements: BTreeMap<GroupId, &'c Placement>,
-}
-
-impl<'c> PlannedReplicas<'c> {
-    pub fn of(catalogue: &'c Catalogue, names: &BTreeSet<TopicName>, me: NodeId) -> Self {
-        let mut planned = Self::default();
-        for (name, topic) in names.iter().filter_map(|name| catalogue.topics.get_key_value(name)) {
-            for (partition, placement) in (0..).zip(&topic.partitions) {
-                let group = GroupId::partition_of(topic.id, partition);
-                planned.placements.insert(group, placement);
-                if let Some(&replica) = placement.on(me) {
-                    let settings = &topic.settings;
-                    let hosted = Hosted {
-                        topic: name,
-                        group,
-                        partition,
-                        replica,
-                        settings,
-                        replication_factor: topic.replication_factor,
-                    };
-                    planned.wanted.insert(replica.id, hosted);
-                }
-            }
-        }
-        planned
-    }
+/// Returns the replicas of some topics that the catalogue assigns to this node, in the order of their ids.
+pub(super) fn planned_replicas<'c>(
+    catalogue: &'c Catalogue,
+    names: &BTreeSet<TopicName>,
+    me: NodeId,
+) -> Vec<Hosted<'c>> {
+    let groups = names.iter().filter_map(|name| catalogue.topics.get(name)).flat_map(|topic| {
+        (0..topic.partitions.len() as u32).map(|number| GroupId::partition_of(topic.id, number))
+    });
+    let mut planned: Vec<_> = groups.filter_map(|group| catalogue.hosted(group, me)).collect();
+    planned.sort_by_key(|hosted| hosted.replica.id);
+    planned
 }
 
 /// Returns the topics that were created, changed or deleted since `before`, the catalogue that the node's replicas
@@ -58,7 +39,7 @@ pub(super) fn changed_topics(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use duramen_metadata::cluster::{Topic, TopicSettings};
+    use duramen_metadata::cluster::{Placement, Topic, TopicSettings};
     use duramen_model::TopicId;
 
     fn catalogue(topics: impl IntoIterator<Item = (u32, u32)>) -> Catalogue {
@@ -69,6 +50,7 @@ mod tests {
                 settings: TopicSettings::default(),
                 partitions: vec![Placement::default()],
                 resized: None,
+                deletion: None,
             };
             (TopicName::new(&format!("t{name}")).unwrap(), topic)
         });

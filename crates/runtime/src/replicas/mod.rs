@@ -22,6 +22,7 @@ mod readers;
 pub mod reconcile;
 mod reconfigure;
 mod registry;
+mod renames;
 mod replicator_shards;
 mod restart;
 pub mod retained;
@@ -39,12 +40,11 @@ pub mod uploads;
 
 use crate::tree::supervisor;
 use crate::tree::task::{blocking, is_large};
-use changes::{PlannedReplicas, changed_topics};
+use changes::{changed_topics, planned_replicas};
 use duramen_actors::handle::PartitionHandle;
 use duramen_hooks::coverage_point;
 use duramen_log::Priority;
-use duramen_metadata::cluster::recovery::Recoveries;
-use duramen_metadata::cluster::{Catalogue, Hosted, Placement};
+use duramen_metadata::cluster::{Catalogue, Placement};
 use duramen_model::{Disposition, FIRST_TOPIC, GroupId, NodeId, ReplicaId, TopicName};
 use duramen_ops::data_dir::{
     DataDir, DataDirError, ReplicaRecord, Replicas, ReplicasChange, format_of,
@@ -60,6 +60,7 @@ use plans::{plan_of, plan_of_new, record_of};
 use reconfigure::ReplicaSettingsChange;
 pub(crate) use registry::RegistryEntry;
 pub use registry::{LocalReplica, LocalReplicaRegistry, RunningOrAbsentReplica};
+use renames::Rename;
 use slog::{Logger, info, o};
 use slots::{recover, start};
 use std::collections::{BTreeMap, BTreeSet};
@@ -125,6 +126,8 @@ struct SharedLocalReplicasState {
     /// The newest replica incarnation seen, as recorded in `replicas.json`. The lock is held during a change of
     /// replicas, so that changes run one after another.
     seen_incarnation: Arc<tokio::sync::Mutex<u32>>,
+    /// The replicas that were stopped for a change of their topic's name, and have not been started again.
+    renaming: parking_lot::Mutex<BTreeSet<ReplicaId>>,
     logger: Logger,
 }
 
@@ -152,6 +155,7 @@ impl Partitions {
             parent,
             registry: LocalReplicaRegistry::default(),
             seen_incarnation,
+            renaming: parking_lot::Mutex::default(),
             logger,
         }));
         partitions.start_unless_migrating(&record)?;
@@ -258,7 +262,7 @@ impl Partitions {
     /// Like [`Partitions::follow`], but skips the topics that are unchanged since `before`. That is the catalogue of
     /// the previous call, or `None` if that call failed.
     ///
-    /// Existing replicas get new settings only if `has_loaded` is set. A stale catalogue may have a lower retention
+    /// Existing replicas get new settings and names only if `has_loaded` is set. A stale catalogue may have a lower retention
     /// than the current one, and applying it would delete records.
     async fn follow_since(
         &self,
@@ -275,12 +279,13 @@ impl Partitions {
         let names = names.unwrap_or_else(|| {
             catalogue.topics.keys().cloned().chain(self.0.registry.topics()).collect()
         });
-        let PlannedReplicas { wanted, placements } = PlannedReplicas::of(catalogue, &names, me);
         let mut unlisted = Vec::new();
         let mut changed = Vec::new();
+        let mut renamed = Vec::new();
         for here in self.0.registry.of_topics(&names) {
-            let (_, _, local) = &here;
-            match wanted.get(&local.plan.replica_id) {
+            let (topic, _, local) = &here;
+            let hosted = catalogue.hosted(local.plan.group, me);
+            match hosted.filter(|hosted| hosted.replica.id == local.plan.replica_id) {
                 None if local.plan.replica_id.incarnation() > catalogue.last_incarnation => {}
                 None => {
                     readers::end(local, Some(catalogue));
@@ -288,26 +293,32 @@ impl Partitions {
                 }
                 Some(_) if !has_loaded => {}
                 Some(hosted) => {
-                    let settings =
-                        hosted.settings.for_replica(hosted.replication_factor, catalogue.protocol);
-                    changed.extend(ReplicaSettingsChange::of(local, settings));
+                    let settings = hosted.replica_settings(catalogue.protocol);
+                    if hosted.topic != topic || self.is_renaming(local) {
+                        renamed.push(Rename::new(here, hosted.topic.clone(), settings));
+                    } else {
+                        changed.extend(ReplicaSettingsChange::of(local, settings));
+                    }
                 }
             }
         }
-        let dropped = self.drop_replicas(unlisted, &placements, &catalogue.recoveries).await;
+        renamed.iter().for_each(Rename::end_readers);
+        let dropped = self.drop_replicas(unlisted, catalogue).await;
         // Dropping replicas has just made room on a full disk.
         let raised = self.raise_format(format_of(catalogue.protocol)).await;
+        // An older release must not find the name of a deleted topic in `replicas.json`.
+        renamed.retain(|_| raised.is_ok());
+        let (seen, renamed) = self.rename(seen, renamed).await;
         let reconfigured = self.reconfigure(changed).await;
-        let mut failed = dropped.and(raised).and(reconfigured);
-        let is_new = |hosted: &&Hosted<'_>| hosted.replica.id.incarnation() > *seen;
-        let new: Vec<ReplicaStartSpec> =
-            wanted.values().filter(is_new).map(|hosted| plan_of_new(hosted, catalogue)).collect();
+        let mut failed = dropped.and(raised).and(renamed).and(reconfigured);
+        let planned = planned_replicas(catalogue, &names, me).into_iter();
+        let new = planned.filter(|hosted| hosted.replica.id.incarnation() > *seen);
+        let new: Vec<_> = new.map(|hosted| plan_of_new(&hosted, catalogue)).collect();
         // An old replica that failed to close keeps its files, and so blocks a new replica of the same partition. In
         // that case, add no replica at all. `add` records all incarnations so far as seen, so the blocked replica
         // would never be created.
         let is_taken = |plan: &ReplicaStartSpec| {
-            let place = plan.topic_partition.as_ref();
-            place.is_some_and(|(topic, n)| self.0.registry.local(topic.as_str(), *n).is_some())
+            self.is_name_taken(plan) || self.0.registry.of_group(plan.group).is_some()
         };
         if !new.is_empty() && !new.iter().any(is_taken) {
             failed = failed.and(self.add(seen, catalogue.last_incarnation, new).await);
@@ -316,7 +327,7 @@ impl Partitions {
         }
         for (_, _, local) in self.0.registry.of_topics(&names) {
             if let (Some(started), Some(placement)) =
-                (local.started(), placements.get(&local.plan.group))
+                (local.started(), catalogue.placement(local.plan.group))
             {
                 started.handle.published().delete_before(placement.start);
                 self.set_desired_replicas(local.plan.group, placement);
@@ -325,6 +336,12 @@ impl Partitions {
         let planned = &self.0.context.groups.planned_incarnation;
         planned.store(catalogue.last_incarnation, Ordering::Release);
         failed.and(self.sweep_uploads(catalogue, me).await)
+    }
+
+    /// Returns whether a replica on this node has the topic name and the partition of `plan`.
+    fn is_name_taken(&self, plan: &ReplicaStartSpec) -> bool {
+        let place = plan.topic_partition.as_ref();
+        place.is_some_and(|(topic, n)| self.0.registry.local(topic.as_str(), *n).is_some())
     }
 
     async fn sweep_uploads(&self, catalogue: &Catalogue, me: NodeId) -> Result<(), ReconcileError> {
@@ -393,8 +410,7 @@ impl Partitions {
     async fn drop_replicas(
         &self,
         unlisted: Vec<RegistryEntry>,
-        placements: &BTreeMap<GroupId, &Placement>,
-        recoveries: &Recoveries,
+        catalogue: &Catalogue,
     ) -> Result<(), ReconcileError> {
         for (_, _, local) in &unlisted {
             info!(self.0.logger, "a replica leaves this node"; "partition" => local.plan.name(),
@@ -409,16 +425,18 @@ impl Partitions {
         let data_dir = Arc::clone(&self.0.data_dir);
         let registry = self.0.registry.clone();
         let mut frozen = plans.clone();
-        frozen.retain(|plan| recoveries.retained.contains(&plan.replica_id));
+        frozen.retain(|plan| catalogue.recoveries.retained.contains(&plan.replica_id));
         blocking(move || {
+            plans.iter().try_for_each(|plan| renames::finish_interrupted(plan, &context))?;
             change_in_parallel(&frozen, |plan| retained::set_aside(plan, &context))?;
             delete(&plans, &registry, &context, &data_dir)
         })
         .await?;
         for (_, _, local) in &closed {
+            self.0.renaming.lock().remove(&local.plan.replica_id);
             // Forget the leader only if the Raft group no longer exists anywhere. Other nodes report a leader only
             // once, so this node would not learn it again.
-            if !placements.contains_key(&local.plan.group) {
+            if catalogue.placement(local.plan.group).is_none() {
                 self.0.context.live.leaders.forget(local.plan.group);
             }
         }

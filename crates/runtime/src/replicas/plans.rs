@@ -57,7 +57,7 @@ pub(crate) fn plan_from(hosted: &Hosted<'_>, catalogue: &Catalogue) -> ReplicaSt
         topic_partition: Some((hosted.topic.clone(), hosted.partition)),
         replica_id: id,
         initial_voters: founders,
-        settings: hosted.settings.for_replica(hosted.replication_factor, catalogue.protocol),
+        settings: hosted.replica_settings(catalogue.protocol),
         rebuilt_by: None,
     }
 }

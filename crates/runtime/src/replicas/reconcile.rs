@@ -45,7 +45,7 @@ async fn follow(partitions: Partitions, control: Arc<dyn ControlApi>, logger: Lo
             // Compare all topics again, because settings were not applied while the catalogue was stale.
             before = None;
         }
-        let catalogue = Arc::clone(image.with_restoring());
+        let catalogue = Arc::clone(image.with_hidden());
         // A node that was given up keeps its files, because they may hold the only copy of the lost records.
         let me = image.node.filter(|_| !image.is_given_up());
         let step = task::TracedTaskStep::named("FollowCatalogue");

@@ -76,10 +76,11 @@ impl LocalReplica {
         }
     }
 
-    /// Returns whether the replica's topic is being restored, and is therefore hidden from clients. The replica knows
+    /// Returns whether the replica's topic is deleted or being restored, and so hidden from clients. The replica knows
     /// this before its node has read the catalogue.
     pub fn is_hidden(&self) -> bool {
         self.plan.settings.restoring().is_some()
+            || self.plan.topic_partition.as_ref().is_some_and(|(topic, _)| topic.is_of_deleted())
     }
 
     /// Returns whether the replica is recovering or restarting, and can be expected to serve soon. A replica that waits

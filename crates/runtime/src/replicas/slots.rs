@@ -2,7 +2,7 @@
 
 use super::files::{self, ReplicaIdentityFile};
 use super::partition::{ReplicaStartSpec, RunningReplica, SharedReplicaDeps};
-use super::{LocalReplica, RunningOrAbsentReplica, retained};
+use super::{LocalReplica, RunningOrAbsentReplica, renames, retained};
 use crate::tree::supervisor;
 use duramen_actors::placeholder::{self, ReplicaPlaceholderActor};
 use duramen_supervision::{ActorThread, Exhausted, Strategy, Supervisor};
@@ -20,8 +20,13 @@ pub(super) fn recover(
 ) -> Arc<LocalReplica> {
     let directory = plan.directory(&context.settings);
     let wanted = ReplicaIdentityFile::new(plan.group, plan.replica_id);
+    let read = || ReplicaIdentityFile::read(&*context.disk, &directory);
     let links = files::reject_symlinks(&context.settings.data_dir, &directory);
-    let reason = match links.and_then(|()| ReplicaIdentityFile::read(&*context.disk, &directory)) {
+    let mark = links.and_then(|()| match read()? {
+        None => renames::bring_back(&plan, context).and_then(|()| read()),
+        mark => Ok(mark),
+    });
+    let reason = match mark {
         Ok(Some(mark)) if mark == wanted => return start(parent, context, plan),
         Ok(Some(_)) => format!(
             "{} holds the files of another replica (if the file system ignores case, and another \

@@ -9,7 +9,7 @@ use duramen_api::control::{Answering, ControlApi};
 use duramen_api::keys::KeyValueTopicMetadata;
 use duramen_api::live::Leader;
 use duramen_api::partition::{
-    LeaderHint, PartitionApi, PartitionState, PartitionStatus, ReplicaRole,
+    LeaderHint, Partition, PartitionApi, PartitionState, PartitionStatus, ReplicaRole,
 };
 use duramen_api::presence::Seen;
 use duramen_api::topics::{
@@ -190,6 +190,11 @@ impl TopicsApi for NodeTopicService {
             status
         };
         Ok(here.iter().map(|(partition, local)| (*partition, status(local))).collect())
+    }
+
+    fn deleted_replicas(&self, name: &str) -> Vec<(u32, Partition)> {
+        let hidden = self.partitions.of_topic(name).into_iter().filter(|(_, it)| it.is_hidden());
+        hidden.filter_map(|(number, it)| Some((number, it.started()?.object.clone()))).collect()
     }
 
     fn compaction(&self, topic: &str, partition: u32) -> Option<CompactionStatus> {

@@ -91,7 +91,7 @@ impl LocalTransactionCoordinators {
         });
         let outcomes = outcomes.await.into_iter().flatten();
         let failed = outcomes.filter_map(|(participant, error)| Some((participant, error?)));
-        failed.filter(|(participant, _)| !self.is_deleted(participant)).collect()
+        failed.filter(|(participant, _)| !self.is_purged(participant)).collect()
     }
 
     /// Stores the marker in participants that this node leads. Returns, for each participant, the error if it failed.
@@ -133,11 +133,10 @@ impl LocalTransactionCoordinators {
         }
     }
 
-    /// Returns whether the participant's topic was deleted. Topic ids are assigned in order and never reused, so an id
-    /// that the catalogue has assigned but no longer lists belongs to a deleted topic.
-    fn is_deleted(&self, participant: &TransactionParticipant) -> bool {
-        let catalogue = self.0.topics.control().catalogue();
+    /// Returns whether the participant's topic is gone for good. A topic that can be undeleted still needs its markers.
+    fn is_purged(&self, participant: &TransactionParticipant) -> bool {
+        let catalogue = self.0.topics.control().catalogue_with_hidden();
         matches!(participant, TransactionParticipant::Partition(topic, _)
-            if topic.0 <= catalogue.last_topic && catalogue.topic_name(*topic).is_none())
+            if catalogue.is_purged(*topic))
     }
 }

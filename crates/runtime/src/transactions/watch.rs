@@ -12,6 +12,7 @@ use duramen_api::transactions::{
     TransactionsApi,
 };
 use duramen_hooks::coverage_point;
+use duramen_metadata::cluster::{Deletion, Topic};
 use duramen_model::LogThrottle;
 use duramen_model::escape::one_line;
 use duramen_services::host::ServiceHandle;
@@ -180,11 +181,16 @@ impl LocalTransactionCoordinators {
 
     /// Returns a human-readable name for a participant in a transaction, such as a partition.
     pub(super) fn participant_name(&self, participant: &TransactionParticipant) -> String {
-        let catalogue = self.0.topics.control().catalogue();
+        let catalogue = self.0.topics.control().catalogue_with_hidden();
         match participant {
             TransactionParticipant::Partition(topic, partition) => {
-                match catalogue.topic_name(*topic) {
-                    Some(name) => format!("partition {name}/{partition}"),
+                match catalogue.topics.by_id(*topic) {
+                    Some((_, Topic { deletion: Some(Deletion { name, .. }), .. })) => format!(
+                        "partition {partition} of the deleted topic {name}, which `duramen topic \
+                         delete {name} --purge --id {}` gives up",
+                        topic.0
+                    ),
+                    Some((name, _)) => format!("partition {name}/{partition}"),
                     None => format!("partition {partition} of topic id {}", topic.0),
                 }
             }

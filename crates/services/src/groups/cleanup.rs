@@ -47,18 +47,20 @@ impl GroupCoordinatorState {
         }
         for _ in 0..GROUPS_MAX {
             let room = CHANGES_MAX.saturating_sub(step.output.changes.len());
-            let Some(from) = self.cleanup.next.take_if(|_| room > 0) else { return };
+            let Some(from) = self.cleanup.next.take_if(|_| room > 0 && !step.is_full()) else {
+                return;
+            };
             let Some((id, group)) = self.groups.range_mut((from, Bound::Unbounded)).next() else {
                 return;
             };
             let id = Arc::clone(id);
-            let is_done = group.is_unreadable || {
-                group.reconcile(step);
-                if step.now.monotonic >= self.cleanup.expires_from {
-                    group.expire(step);
-                }
-                group.store_topic_ids(room, step)
-            };
+            let is_done = group.is_unreadable
+                || group.reconcile(step) && {
+                    if step.now.monotonic >= self.cleanup.expires_from {
+                        group.expire(step);
+                    }
+                    group.store_topic_ids(room, step)
+                };
             self.reschedule_group(&id);
             self.cleanup.next =
                 Some(if is_done { Bound::Excluded(id) } else { Bound::Included(id) });

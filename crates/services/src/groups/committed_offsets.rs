@@ -53,9 +53,7 @@ impl ConsumerGroupWithOffsets {
                 topic,
                 stores_topic: true,
             };
-            let key = stored::offset_key(&self.id, &partition);
-            step.change(key, Some(stored::encode_offset(&committed)));
-            self.offsets.insert(partition, committed);
+            self.store_offset(partition, committed, step);
         }
         Ok(GroupResponse::Done)
     }
@@ -136,6 +134,9 @@ impl ConsumerGroupWithOffsets {
     ) -> Result<GroupResponse, GroupError> {
         self.check_empty()?;
         self.remove_offsets(|_, _| true, step);
+        for key in std::mem::take(&mut self.parked_offsets).keys() {
+            step.change(stored::parked_key(&self.id, key), None);
+        }
         self.remove_record(step);
         Ok(GroupResponse::Done)
     }
@@ -182,7 +183,7 @@ impl ConsumerGroupWithOffsets {
         if self.record.is_none() || self.stored_at <= oldest {
             self.remove_offsets(|_, committed| committed.committed_at <= oldest, step);
         }
-        if self.offsets.is_empty() {
+        if self.offsets.is_empty() && self.parked_offsets.is_empty() {
             self.remove_record(step);
         }
     }

@@ -45,6 +45,8 @@ pub(super) struct ConsumerGroupWithOffsets {
     /// coordinator.
     pub member_records: BTreeMap<String, Bytes>,
     pub offsets: BTreeMap<TopicPartition, CommittedOffsetEntry>,
+    /// The committed offsets in topics that are deleted, but may come back.
+    pub parked_offsets: BTreeMap<stored::ParkedOffsetKey, CommittedOffsetEntry>,
     /// The stored record of the offsets before the last reset.
     pub last_reset: Option<Bytes>,
     /// The number of commits in a row that have moved forward from outside the group, and the monotonic time of the last.
@@ -113,6 +115,7 @@ impl ConsumerGroupWithOffsets {
             record: self.record.take(),
             last_reset: self.last_reset.take(),
             offsets: std::mem::take(&mut self.offsets),
+            parked_offsets: std::mem::take(&mut self.parked_offsets),
             phase: if stored.members.is_empty() {
                 RebalancePhase::Empty
             } else if stored.leader.is_empty() {
@@ -153,6 +156,7 @@ impl ConsumerGroupWithOffsets {
         self.record.is_none()
             && self.last_reset.is_none()
             && self.offsets.is_empty()
+            && self.parked_offsets.is_empty()
             && self.members.is_empty()
             && self.member_records.is_empty()
             && self.pending_member_ids.is_empty()

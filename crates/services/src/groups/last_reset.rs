@@ -1,5 +1,6 @@
 //! Remembers a group's offsets from before its last reset, so that the reset can be undone.
 
+use super::TopicStatus;
 use super::committed_offsets::CommittedOffsetEntry;
 use super::group::ConsumerGroupWithOffsets;
 use super::step::GroupEventInputsAndEffects;
@@ -81,7 +82,7 @@ impl ConsumerGroupWithOffsets {
             self.last_reset.clone().map(read).transpose().map_err(|_| GroupError::Newer)?;
         let (reset_at, mut earlier) = stored.unwrap_or((step.now.wall, Offsets::new()));
         // This node's catalogue may lag behind that of the coordinator which made the reset.
-        if earlier.iter().any(|(at, (id, _))| step.topics.find(&at.topic).newest < *id) {
+        if earlier.values().any(|(id, _)| step.topics.status(*id) == TopicStatus::NotKnownYet) {
             return Err(GroupError::Loading);
         }
         earlier.retain(|at, (id, _)| step.topics.id_of(&at.topic) == Some(*id));

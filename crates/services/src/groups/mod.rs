@@ -42,7 +42,7 @@ pub use restored::{CorrectedGroupRecord, correction};
 pub use restoring::{StoredGroupOffset, partition_of_group};
 pub use share::{reencode_share, stored_share_settings};
 pub use step::GroupCoordinatorOptions;
-pub use topics::{TopicIds, TopicLookup, TopicMetadataVersion};
+pub use topics::{TopicLookup, TopicMetadataVersion, TopicStatus};
 
 use super::memory::{LiveRecords, RoomToGrow};
 use super::state_machine::{
@@ -289,7 +289,10 @@ impl GroupCoordinatorState {
 
     /// Returns the highest committed, pending or shared offset in a partition, or 0 if there is none.
     fn highest_offset(&self, topic: TopicId, at: &TopicPartition) -> i64 {
-        let committed = self.groups.values().filter_map(|group| group.offsets.get(at));
+        let key = (topic, at.clone());
+        let committed = self.groups.values().flat_map(|group| {
+            group.offsets.get(at).into_iter().chain(group.parked_offsets.get(&key))
+        });
         committed
             .chain(self.pending.offsets_in(at))
             .filter(|entry| entry.topic.is_none_or(|own| own == topic))
@@ -330,7 +333,9 @@ fn dispatch_group_request(
     if let GroupRequest::Join(join) = &request {
         member::check(join)?;
     }
-    group.reconcile(step);
+    if !group.reconcile(step) {
+        return Err(GroupError::Loading);
+    }
     if let Some(client) = by {
         step.joiner = group.authorize(&request, &**client)?;
     }
@@ -386,6 +391,7 @@ impl ServiceStateMachine for GroupCoordinatorState {
                 GroupRecordKey::Group(id)
                 | GroupRecordKey::Reset(id)
                 | GroupRecordKey::Offset(id, _)
+                | GroupRecordKey::ParkedOffset(id, _)
                 | GroupRecordKey::Member(id, _),
             ) => id.as_str(),
             Err(_) => "",
@@ -414,6 +420,15 @@ impl ServiceStateMachine for GroupCoordinatorState {
             }
             (Ok(GroupRecordKey::Offset(_, partition)), None) => {
                 self.groups.get_mut(id).and_then(|group| group.offsets.remove(partition));
+                true
+            }
+            (Ok(GroupRecordKey::ParkedOffset(_, key)), Some(value)) => {
+                let group = self.groups.entry(id.into()).or_insert_with(group);
+                let parked = stored::read_offset(value);
+                parked.map(|parked| group.parked_offsets.insert(key.clone(), parked)).is_ok()
+            }
+            (Ok(GroupRecordKey::ParkedOffset(_, key)), None) => {
+                self.groups.get_mut(id).and_then(|group| group.parked_offsets.remove(key));
                 true
             }
             (Ok(GroupRecordKey::Member(_, member)), _) => {
@@ -446,6 +461,9 @@ impl ServiceStateMachine for GroupCoordinatorState {
             GroupRecordKey::Offset(id, partition) => {
                 let group = self.groups.get(id.as_str())?;
                 group.offsets.get(&partition).map(stored::encode_offset)
+            }
+            GroupRecordKey::ParkedOffset(id, key) => {
+                self.groups.get(id.as_str())?.parked_offsets.get(&key).map(stored::encode_offset)
             }
         }
     }

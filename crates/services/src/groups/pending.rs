@@ -369,12 +369,14 @@ impl GroupCoordinatorState {
             };
             self.pending.remove_offsets(id, is_superseded, step);
             for (at, committed) in offsets {
-                if group.offsets.get(&at).is_some_and(|known| known.topic > committed.topic) {
+                // Where offsets cannot be parked, that of a recreated topic must stay.
+                if !step.topics.supports(duramen_model::Feature::Undelete)
+                    && group.offsets.get(&at).is_some_and(|known| known.topic > committed.topic)
+                {
                     continue;
                 }
                 let committed = CommittedOffsetEntry { committed_at: step.now.wall, ..committed };
-                step.change(stored::offset_key(id, &at), Some(stored::encode_offset(&committed)));
-                group.offsets.insert(at, committed);
+                group.store_offset(at, committed, step);
             }
         }
         self.pending.ended.insert(key.clone(), (marker.number, step.now.wall));

@@ -13,7 +13,7 @@ pub(super) fn compare(leader: &GroupCoordinatorState, successor: &GroupCoordinat
     let absent = ConsumerGroupWithOffsets::default();
     for (id, group) in &leader.groups {
         let restored = successor.groups.get(id).unwrap_or(&absent);
-        assert_restored!(group, restored, [record, last_reset]);
+        assert_restored!(group, restored, [record, last_reset, parked_offsets]);
         compare_offsets(group, restored);
         match (&group.consumers, &restored.consumers) {
             (Some(consumers), Some(restored)) => consumers.assert_restored_by(restored),

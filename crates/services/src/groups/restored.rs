@@ -45,7 +45,11 @@ pub fn correction(
         });
         return Some(CorrectedGroupRecord { value, lowered });
     }
-    let Ok(GroupRecordKey::Offset(group, at)) = stored::read_key(key) else { return None };
+    let Ok(GroupRecordKey::Offset(group, at) | GroupRecordKey::ParkedOffset(group, (_, at))) =
+        stored::read_key(key)
+    else {
+        return None;
+    };
     let mut committed = stored::read_offset(value).ok()?;
     let (_, Range { start: records_end, end }) = end_of(&at.topic, at.partition)
         .filter(|(topic, _)| committed.topic.is_none_or(|own| own == *topic))?;

@@ -107,7 +107,9 @@ impl ConsumerGroupWithOffsets {
         if self.is_unreadable {
             return Err(GroupError::Newer);
         }
-        self.reconcile(step);
+        if !self.reconcile(step) {
+            return Err(GroupError::Loading);
+        }
         let is_new = |(at, _): &(TopicPartition, CommittedOffset)| {
             self.offsets
                 .get(at)
@@ -125,8 +127,7 @@ impl ConsumerGroupWithOffsets {
                 topic: Some(number),
                 stores_topic: true,
             };
-            step.change(stored::offset_key(&self.id, &at), Some(stored::encode_offset(&committed)));
-            self.offsets.insert(at, committed);
+            self.store_offset(at, committed, step);
         }
         Ok(())
     }

@@ -18,6 +18,7 @@ const GROUP: u8 = 1;
 const OFFSET: u8 = 2;
 const MEMBER: u8 = 4;
 const RESET: u8 = 9;
+const PARKED_OFFSET: u8 = 10;
 /// The format version of group records, and of committed-offset records without a topic id.
 const VERSION: u8 = 1;
 /// The format version of committed-offset records that include a topic id.
@@ -52,7 +53,12 @@ pub(super) enum GroupRecordKey {
     Member(String, String),
     /// A group's offsets before its last reset.
     Reset(String),
+    /// A group's committed offset in a deleted topic.
+    ParkedOffset(String, ParkedOffsetKey),
 }
+
+/// The id of a deleted topic, and a partition under the name that the topic had.
+pub(super) type ParkedOffsetKey = (TopicId, TopicPartition);
 
 pub(super) fn group_key(group: &str) -> Bytes {
     [&[GROUP], group.as_bytes()].concat().into()
@@ -67,6 +73,10 @@ pub(super) fn offset_key(group: &str, at: &TopicPartition) -> Bytes {
     let partition = at.partition.to_be_bytes();
     let topic = at.topic.as_str().as_bytes();
     [&[OFFSET, length], group.as_bytes(), &partition, topic].concat().into()
+}
+
+pub(super) fn parked_key(group: &str, (topic, at): &ParkedOffsetKey) -> Bytes {
+    [&[PARKED_OFFSET][..], &topic.0.to_be_bytes(), &offset_key(group, at)].concat().into()
 }
 
 pub(super) fn member_key(group: &str, member: &str) -> Bytes {
@@ -86,6 +96,13 @@ pub(super) fn read_key(key: &[u8]) -> Result<GroupRecordKey, UnreadableGroupReco
             let topic = TopicName::new(&text(topic)?).map_err(|_| UnreadableGroupRecord)?;
             let partition = u32::from_be_bytes(*partition);
             Ok(GroupRecordKey::Offset(text(group)?, TopicPartition { topic, partition }))
+        }
+        [PARKED_OFFSET, a, b, c, d, rest @ ..] if rest.first() == Some(&OFFSET) => {
+            let GroupRecordKey::Offset(group, at) = read_key(rest)? else {
+                return Err(UnreadableGroupRecord);
+            };
+            let topic = TopicId(u32::from_be_bytes([*a, *b, *c, *d]));
+            Ok(GroupRecordKey::ParkedOffset(group, (topic, at)))
         }
         [MEMBER, length, rest @ ..] => {
             let (group, member) =

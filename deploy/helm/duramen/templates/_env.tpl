@@ -25,6 +25,9 @@
 - {name: DURAMEN_DATA_DIR, value: /data/node}
 - {name: DURAMEN_CLUSTER_ADVERTISE_RPC, value: "$(POD).{{ $domain }}:8400"}
 - {name: DURAMEN_CLUSTER_STABLE_NAMES, value: "true"}
+{{- if not (hasKey (dig "cluster" dict (.Values.settings | default dict)) "first_deletion_grace") }}
+- {name: DURAMEN_CLUSTER_FIRST_DELETION_GRACE, value: 24h}
+{{- end }}
 - name: DURAMEN_KAFKA_ADVERTISED_ADDR
   value: $(POD).{{ ternary .Values.external.domain $domain (and .Values.external.enabled (not $outside)) }}:9092
 {{- if $outside }}

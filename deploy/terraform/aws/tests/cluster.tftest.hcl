@@ -40,6 +40,10 @@ run "root_is_the_default_admin" {
     condition     = local.access.first_admin == "root" && join(",", local.access.admins) == "root,ops"
     error_message = "The super users are not root and those of the user's settings."
   }
+  assert {
+    condition     = local.cluster.first_deletion_grace == "24h"
+    error_message = "A new cluster erases deleted topics at once."
+  }
 }
 
 run "three_nodes" {

@@ -103,6 +103,30 @@ impl Driver {
         }
     }
 
+    /// Ends one producer's transaction, which is also possible while one of its topics is deleted.
+    pub async fn end_some_transaction(&mut self) {
+        let producer = self.chance.below(PRODUCERS as u64) as usize;
+        expect_success(self.end(producer).await);
+    }
+
+    /// Lets the groups use a new topic that has the name of the deleted one with this index. That must neither show nor
+    /// change their offsets in the deleted topic.
+    pub async fn commit_to_namesake(&mut self, index: usize) {
+        for number in 0..GROUPS {
+            let (group, log) = (&self.model.groups[number], &self.model.logs[index]);
+            let unused = GroupModel { name: group.name.clone(), ..GroupModel::default() };
+            offsets::check(&mut self.client, &unused, index, log, false).await;
+            // A commit would supersede the pending offset.
+            if group.pending[index].is_none() {
+                self.client.has_lost = false;
+                expect_success(offsets::commit(&mut self.client, &group.name, log, 0).await);
+                if self.client.has_lost {
+                    self.model.groups[number] = self.new_group();
+                }
+            }
+        }
+    }
+
     async fn step(&mut self) -> Answered {
         // The last producer acts rarely, so its transactions span many others.
         let producer = pick(&mut self.chance, &[0, 0, 0, 1, 1, 1, 2]);

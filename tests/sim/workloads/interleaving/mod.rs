@@ -14,8 +14,8 @@ mod stores;
 pub use driver::Driver;
 pub use model::{Model, TopicNames};
 pub use producer::{END_VERSION, Producer};
-pub use reads::check_all;
-pub use stores::check_backup;
+pub use reads::{check_all, probe};
+pub use stores::{check_backup, check_tier};
 
 use super::{Kind, Step, Workload};
 use crate::cluster::Cluster;

@@ -1,4 +1,4 @@
-//! Works out whether a change of a topic's settings would delete records that its present settings keep.
+//! Works out whether a change of a topic's settings, or an undelete, would delete records that are kept now.
 
 use super::AdminService;
 use duramen_api::end_offsets::TIMES_MAX;
@@ -13,9 +13,13 @@ use duramen_model::{format_duration, format_size};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
 /// Records that would expire within this time count as deleted by the change.
 const SOON: Duration = Duration::from_secs(10 * 60);
+/// The time for which a deleted topic's partitions are examined. Right after the deletion, they have no leaders.
+const EXAMINATION_MAX: Duration = Duration::from_secs(5);
+const EXAMINATION_PAUSE: Duration = Duration::from_millis(100);
 
 /// The ways in which a topic loses records. The maximum stands for no limit.
 #[derive(Debug, Clone, Copy)]
@@ -57,6 +61,44 @@ impl AdminService {
             return Ok(());
         }
         let message = format!("this deletes records of {name}: {}", losses.join("; "));
+        Err(Refusal::failed_precondition(message)
+            .with_detailed_reason(DetailedReason::DeletesRecords))
+    }
+
+    /// Like [`AdminService::check_keeps_records`], for a deleted topic that is to come back as `topic`.
+    pub(super) async fn check_undelete_keeps_records(
+        &self,
+        name: &TopicName,
+        topic: &Topic,
+    ) -> Result<(), Refusal> {
+        // A deleted topic does not grow, so only its age limit can have been passed meanwhile.
+        let after = self.cleanup_of(&topic.settings);
+        let before = Cleanup { age: Duration::MAX, ..after };
+        if !after.is_stricter_than(before) {
+            return Ok(());
+        }
+        let hidden_name = TopicName::of_deleted(topic.id);
+        let until = Instant::now() + EXAMINATION_MAX;
+        let mut oldest = BTreeMap::new();
+        loop {
+            let nodes = self.replica_extents(&hidden_name, topic).await.into_iter();
+            let replicas = nodes.flat_map(|(_, replicas)| replicas.unwrap_or_default());
+            oldest.extend(replicas.map(|it| (it.partition, it.oldest_ms.map(Timestamp))));
+            if oldest.len() == topic.partitions.len() || Instant::now() >= until {
+                break;
+            }
+            sleep(EXAMINATION_PAUSE).await;
+        }
+        let contents = (0..topic.partitions.len() as u32).filter_map(|it| match oldest.get(&it) {
+            Some(None) => None,
+            known => Some(Contents { oldest: known.copied().flatten(), bytes: None }),
+        });
+        let contents: Vec<_> = contents.collect();
+        let losses = describe_losses(before, after, &contents, SystemClock::new().wall());
+        if losses.is_empty() {
+            return Ok(());
+        }
+        let message = format!("records of {name} would expire at once: {}", losses.join("; "));
         Err(Refusal::failed_precondition(message)
             .with_detailed_reason(DetailedReason::DeletesRecords))
     }

@@ -40,7 +40,7 @@ pub(super) async fn list(
     let auth = CallerAuthorizer::of(request.extensions());
     let time = deadline::at_most(admin.wait_max, request.metadata());
     users::confirm_catalogue(&*admin.view.control, time).await.map_err(Refusal::from)?;
-    let catalogue = admin.view.control.catalogue_with_restoring();
+    let catalogue = admin.view.control.catalogue_with_hidden();
     let sees_all =
         auth.permits(&[Action::Describe, Action::Admin], ANYONE).map_err(Refusal::from)?;
     let mut prefixes = Vec::new();

@@ -5,6 +5,7 @@ mod backup;
 mod check;
 mod compaction;
 mod deletion_preview;
+mod deletions;
 mod enforcement;
 mod hidden_topics;
 mod leaders;
@@ -31,8 +32,8 @@ use super::directory;
 use super::observe::{check_local_caller, check_text_length};
 use crate::directory as services;
 use arguments::{
-    AdminCaller, check_internal_change, check_not_internal, check_not_locked_out, new_policy,
-    removed_policy, settings, split_request, test_resource_access, topic_name,
+    AdminCaller, check_internal_change, check_not_locked_out, new_policy, removed_policy, settings,
+    split_request, test_resource_access, topic_name,
 };
 use duramen_api::blocking::blocking;
 use duramen_api::control::ControlError;
@@ -250,15 +251,35 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::DeleteTopicRequest>,
     ) -> GrpcResult<pb::DeleteTopicResponse> {
-        let (caller, args) = self.split_mutating_request(request)?;
-        let name = topic_name(&args.name)?;
-        caller.auth.check(Action::Delete, name.as_str()).map_err(Refusal::from)?;
-        let catalogue = self.view.whole_catalogue().await.map_err(Refusal::from)?;
-        check_not_internal(&catalogue, &name)?;
-        let time = deadline::at_most(self.wait_max, &caller.metadata);
-        let command = crate::topic_deletion::command(&*self.view.control, name, time).await;
-        self.change(&caller, command.map_err(Refusal::from)?).await?;
-        Ok(Response::new(pb::DeleteTopicResponse {}))
+        deletions::delete(self, request).await
+    }
+
+    async fn purge_topic(
+        &self,
+        request: Request<pb::PurgeTopicRequest>,
+    ) -> GrpcResult<pb::PurgeTopicResponse> {
+        deletions::purge(self, request).await
+    }
+
+    async fn undelete_topic(
+        &self,
+        request: Request<pb::UndeleteTopicRequest>,
+    ) -> GrpcResult<pb::TopicDescription> {
+        deletions::undelete(self, request).await
+    }
+
+    async fn list_deleted_topics(
+        &self,
+        request: Request<pb::ListDeletedTopicsRequest>,
+    ) -> GrpcResult<pb::ListDeletedTopicsResponse> {
+        deletions::list(self, request).await
+    }
+
+    async fn set_deletion_grace(
+        &self,
+        request: Request<pb::DeletionGrace>,
+    ) -> GrpcResult<pb::DeletionGrace> {
+        deletions::set_grace(self, request).await
     }
 
     async fn describe_topic(
@@ -317,10 +338,10 @@ impl pb::admin_server::Admin for AdminService {
         request: Request<pb::ClusterStatusRequest>,
     ) -> GrpcResult<pb::ClusterStatus> {
         let auth = CallerAuthorizer::of(request.extensions());
-        let before = self.view.control.catalogue_with_restoring();
+        let before = self.view.control.catalogue_with_hidden();
         let mut status = health::status(&self.view, &*self.health);
         // A topic may have been created or deleted meanwhile.
-        let after = self.view.control.catalogue_with_restoring();
+        let after = self.view.control.catalogue_with_hidden();
         for catalogue in
             [&after].into_iter().chain((!Arc::ptr_eq(&before, &after)).then_some(&before))
         {
@@ -501,7 +522,7 @@ impl pb::admin_server::Admin for AdminService {
         &self,
         request: Request<pb::DescribeTopicRequest>,
     ) -> GrpcResult<pb::ReplicaExtents> {
-        Ok(Response::new(self.local_extents(&request.into_inner().name)?))
+        Ok(Response::new(self.local_extents(&request.into_inner().name).await?))
     }
 
     async fn get_access(

@@ -74,7 +74,7 @@ impl pb::restores_server::Restores for RestoresService {
         let Some(confirmed) = confirmed.ok().filter(|catalogue| catalogue.is_founded()) else {
             return Err(Refusal::unavailable(CATALOGUE_BEHIND).into());
         };
-        let catalogue = confirmed.with_restoring();
+        let catalogue = confirmed.with_hidden();
         let alive = self.admin.view.alive(catalogue);
         let found = args.topics.iter().filter_map(|name| catalogue.topics.get_key_value(&**name));
         Ok(Response::new(pb::RestoreState {
@@ -129,7 +129,7 @@ impl pb::restores_server::Restores for RestoresService {
         gaps.retain(|gap| !gap.is_empty());
         gaps.sort_by_key(|gap| gap.end);
         let control = &self.admin.view.control;
-        let term = || unfilled_term(&control.catalogue_with_restoring(), topic, partition);
+        let term = || unfilled_term(&control.catalogue_with_hidden(), topic, partition);
         let term_before = term();
         let missing = self.admin.backups()?.restores.seal(args).await?;
         // Nothing was sealed if this node saw the partition as filled. It may have lost its replicas by now, so `Fill`
@@ -170,7 +170,7 @@ impl pb::restores_server::Restores for RestoresService {
         request: Request<pb::RestorePositionsRequest>,
     ) -> GrpcResult<pb::RestoreStepDone> {
         let (caller, args) = self.admin.split_mutating_request(request)?;
-        let catalogue = self.admin.view.control.catalogue_with_restoring();
+        let catalogue = self.admin.view.control.catalogue_with_hidden();
         let found = catalogue.restoring().find(|(_, topic, _)| topic.id.0 == args.topic_id);
         let (name, topic, _) = found
             .ok_or_else(|| Refusal::unavailable("this node knows of no restore of the topic"))?;

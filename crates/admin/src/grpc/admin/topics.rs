@@ -49,7 +49,7 @@ impl AdminService {
             catalogue = self.view.catalogue_with(name).await?;
         }
         if !catalogue.topics.contains_key(name)
-            && let Some(hidden) = self.view.control.catalogue_with_restoring().topics.get(name)
+            && let Some(hidden) = self.view.control.catalogue_with_hidden().topics.get(name)
             && let Some(origin) = hidden.settings.restoring()
         {
             return Err(Refusal::not_found(restoring_message(name, origin))
@@ -82,17 +82,27 @@ impl AdminService {
         caller: &AdminCaller,
         name: &TopicName,
     ) -> Result<pb::TopicDescription, Refusal> {
-        let mut topic = self.describe_changed(name, "created").await?;
         if caller.auth.may(Action::Describe, name.as_str()) {
-            return Ok(topic);
+            return self.describe_changed(name, "created").await;
         }
-        // Wait for only half of the call's timeout, because creating the topic has already used part of it.
+        self.describe_led(caller, name, "created").await
+    }
+
+    /// Like [`AdminService::describe_changed`], but waits for a while until all partitions have leaders.
+    pub(super) async fn describe_led(
+        &self,
+        caller: &AdminCaller,
+        name: &TopicName,
+        verb: &str,
+    ) -> Result<pb::TopicDescription, Refusal> {
+        let mut topic = self.describe_changed(name, verb).await?;
+        // Wait for only half of the call's timeout, because the change has already used part of it.
         let until = Instant::now() + deadline::at_most(2 * ELECTION_WAIT_MAX, &caller.metadata) / 2;
         while topic.partitions.iter().any(|partition| partition.leader == 0)
             && Instant::now() < until
         {
             sleep(POLL_INTERVAL).await;
-            // Another client may have deleted the topic by now. The creation still succeeded, so ignore the error.
+            // Another client may have deleted the topic by now. The change still succeeded, so ignore the error.
             let Ok(newer) = self.describe(name).await else { break };
             topic = newer;
         }

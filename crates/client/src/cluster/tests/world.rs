@@ -539,6 +539,10 @@ unscripted! {
     list_quotas: ListQuotasRequest -> ListQuotasResponse;
     set_limits: PrefixLimits -> PrefixLimits;
     delete_limits: DeleteLimitsRequest -> DeleteLimitsResponse;
+    purge_topic: PurgeTopicRequest -> PurgeTopicResponse;
+    undelete_topic: UndeleteTopicRequest -> TopicDescription;
+    list_deleted_topics: ListDeletedTopicsRequest -> ListDeletedTopicsResponse;
+    set_deletion_grace: DeletionGrace -> DeletionGrace;
     list_limits: ListLimitsRequest -> ListLimitsResponse;
     register_service: RegisterServiceRequest -> RegisterServiceResponse;
     deregister_service: DeregisterServiceRequest -> ServiceRegistrations;

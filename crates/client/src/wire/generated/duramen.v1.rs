@@ -2617,8 +2617,88 @@ pub struct DeleteTopicRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteTopicResponse {
+    /// Set if the topic can be undeleted, and the responding node knows that already.
+    #[prost(message, optional, tag = "1")]
+    pub kept: ::core::option::Option<DeletedTopic>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PurgeTopicRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// 0 means the topic that has the name now. A topic that is deleted already can only be purged by its id.
+    #[prost(uint32, tag = "2")]
+    pub id: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PurgeTopicResponse {
+    /// The id of the purged topic.
+    #[prost(uint32, tag = "1")]
+    pub id: u32,
+    /// The deleted topics of that name that remain.
+    #[prost(message, repeated, tag = "2")]
+    pub remaining: ::prost::alloc::vec::Vec<DeletedTopic>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UndeleteTopicRequest {
+    /// The name that the topic had.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// 0 means the topic of that name that was deleted last.
+    #[prost(uint32, tag = "2")]
+    pub id: u32,
+    /// Empty for the topic's own name. Under another name, it has no committed offsets.
+    #[prost(string, tag = "3")]
+    pub new_name: ::prost::alloc::string::String,
+    /// Replaces the topic's setting of this name, unless it is empty.
+    #[prost(string, tag = "4")]
+    pub retention_age: ::prost::alloc::string::String,
+    /// Undelete even if records then expire at once. Otherwise the call fails with the detailed reason DELETES_RECORDS.
+    #[prost(bool, tag = "5")]
+    pub force: bool,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DeleteTopicResponse {}
+pub struct ListDeletedTopicsRequest {}
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListDeletedTopicsResponse {
+    /// The topics that can be undeleted, as far as the client may see their names. The oldest deletion comes first.
+    #[prost(message, repeated, tag = "1")]
+    pub topics: ::prost::alloc::vec::Vec<DeletedTopic>,
+    /// The topics that the controller has most recently purged before the end of their grace period.
+    #[prost(message, repeated, tag = "2")]
+    pub purged_early: ::prost::alloc::vec::Vec<DeletedTopic>,
+    /// The cluster's grace period, or 0 if deleted topics are erased at once.
+    #[prost(uint64, tag = "3")]
+    pub grace_ms: u64,
+}
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeletedTopic {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub id: u32,
+    /// 0 for a purged topic.
+    #[prost(uint32, tag = "3")]
+    pub partitions: u32,
+    #[prost(int64, tag = "4")]
+    pub deleted_at_ms: i64,
+    /// The end of the grace period.
+    #[prost(int64, tag = "5")]
+    pub purge_at_ms: i64,
+    /// Why the topic was purged early.
+    #[prost(string, tag = "6")]
+    pub purge_reason: ::prost::alloc::string::String,
+}
+#[derive(serde::Serialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeletionGrace {
+    /// 0 erases deleted topics at once.
+    #[prost(uint64, tag = "1")]
+    pub grace_ms: u64,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeTopicRequest {
     #[prost(string, tag = "1")]
@@ -3152,6 +3232,9 @@ pub struct ReplicaExtent {
     /// The size of the replica's own files.
     #[prost(uint64, tag = "3")]
     pub bytes: u64,
+    /// Only for a deleted topic, whose partitions their leaders report: the time of the first record, if there is one.
+    #[prost(int64, optional, tag = "4")]
+    pub oldest_ms: ::core::option::Option<i64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListAccessUsesRequest {}
@@ -3781,6 +3864,7 @@ pub mod admin_client {
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
+        /// Clients see the topic as deleted at once. If the cluster has a grace period, it keeps the topic for that time.
         pub async fn delete_topic(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteTopicRequest>,
@@ -3791,6 +3875,58 @@ pub mod admin_client {
             let request = crate::wire::unary::erase(request.into_request());
             let path = "/duramen.v1.Admin/DeleteTopic";
             let method = GrpcMethod::new("duramen.v1.Admin", "DeleteTopic");
+            let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
+            crate::wire::unary::decode_response(response)
+        }
+        /// Erases a topic without a grace period, or one that is deleted already.
+        pub async fn purge_topic(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PurgeTopicRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PurgeTopicResponse>,
+            tonic::Status,
+        > {
+            let request = crate::wire::unary::erase(request.into_request());
+            let path = "/duramen.v1.Admin/PurgeTopic";
+            let method = GrpcMethod::new("duramen.v1.Admin", "PurgeTopic");
+            let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
+            crate::wire::unary::decode_response(response)
+        }
+        /// Brings a deleted topic back, with its records, its settings and, under its own name, its groups' committed offsets.
+        pub async fn undelete_topic(
+            &mut self,
+            request: impl tonic::IntoRequest<super::UndeleteTopicRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TopicDescription>,
+            tonic::Status,
+        > {
+            let request = crate::wire::unary::erase(request.into_request());
+            let path = "/duramen.v1.Admin/UndeleteTopic";
+            let method = GrpcMethod::new("duramen.v1.Admin", "UndeleteTopic");
+            let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
+            crate::wire::unary::decode_response(response)
+        }
+        pub async fn list_deleted_topics(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListDeletedTopicsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListDeletedTopicsResponse>,
+            tonic::Status,
+        > {
+            let request = crate::wire::unary::erase(request.into_request());
+            let path = "/duramen.v1.Admin/ListDeletedTopics";
+            let method = GrpcMethod::new("duramen.v1.Admin", "ListDeletedTopics");
+            let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
+            crate::wire::unary::decode_response(response)
+        }
+        /// Sets the grace period of topics that are deleted from now on.
+        pub async fn set_deletion_grace(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeletionGrace>,
+        ) -> std::result::Result<tonic::Response<super::DeletionGrace>, tonic::Status> {
+            let request = crate::wire::unary::erase(request.into_request());
+            let path = "/duramen.v1.Admin/SetDeletionGrace";
+            let method = GrpcMethod::new("duramen.v1.Admin", "SetDeletionGrace");
             let response = crate::wire::unary::call(&mut self.inner, request, path, method).await;
             crate::wire::unary::decode_response(response)
         }
@@ -4266,6 +4402,7 @@ pub mod admin_server {
             tonic::Response<super::TopicDescription>,
             tonic::Status,
         >;
+        /// Clients see the topic as deleted at once. If the cluster has a grace period, it keeps the topic for that time.
         async fn delete_topic(
             &self,
             request: tonic::Request<super::DeleteTopicRequest>,
@@ -4273,6 +4410,34 @@ pub mod admin_server {
             tonic::Response<super::DeleteTopicResponse>,
             tonic::Status,
         >;
+        /// Erases a topic without a grace period, or one that is deleted already.
+        async fn purge_topic(
+            &self,
+            request: tonic::Request<super::PurgeTopicRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PurgeTopicResponse>,
+            tonic::Status,
+        >;
+        /// Brings a deleted topic back, with its records, its settings and, under its own name, its groups' committed offsets.
+        async fn undelete_topic(
+            &self,
+            request: tonic::Request<super::UndeleteTopicRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TopicDescription>,
+            tonic::Status,
+        >;
+        async fn list_deleted_topics(
+            &self,
+            request: tonic::Request<super::ListDeletedTopicsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListDeletedTopicsResponse>,
+            tonic::Status,
+        >;
+        /// Sets the grace period of topics that are deleted from now on.
+        async fn set_deletion_grace(
+            &self,
+            request: tonic::Request<super::DeletionGrace>,
+        ) -> std::result::Result<tonic::Response<super::DeletionGrace>, tonic::Status>;
         async fn describe_topic(
             &self,
             request: tonic::Request<super::DescribeTopicRequest>,
@@ -4612,6 +4777,58 @@ pub mod admin_server {
                     let handler = crate::wire::unary::UnaryMethodHandler::new(
                         self.inner.clone(),
                         |service, request| <T as Admin>::delete_topic(service, request),
+                    );
+                    let options = crate::wire::unary::ServerOptions {
+                        accept_compression: self.accept_compression_encodings,
+                        send_compression: self.send_compression_encodings,
+                        request_bytes_max: self.max_decoding_message_size,
+                        response_bytes_max: self.max_encoding_message_size,
+                    };
+                    crate::wire::unary::serve(handler, options, req)
+                }
+                "/duramen.v1.Admin/PurgeTopic" => {
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                        self.inner.clone(),
+                        |service, request| <T as Admin>::purge_topic(service, request),
+                    );
+                    let options = crate::wire::unary::ServerOptions {
+                        accept_compression: self.accept_compression_encodings,
+                        send_compression: self.send_compression_encodings,
+                        request_bytes_max: self.max_decoding_message_size,
+                        response_bytes_max: self.max_encoding_message_size,
+                    };
+                    crate::wire::unary::serve(handler, options, req)
+                }
+                "/duramen.v1.Admin/UndeleteTopic" => {
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                        self.inner.clone(),
+                        |service, request| <T as Admin>::undelete_topic(service, request),
+                    );
+                    let options = crate::wire::unary::ServerOptions {
+                        accept_compression: self.accept_compression_encodings,
+                        send_compression: self.send_compression_encodings,
+                        request_bytes_max: self.max_decoding_message_size,
+                        response_bytes_max: self.max_encoding_message_size,
+                    };
+                    crate::wire::unary::serve(handler, options, req)
+                }
+                "/duramen.v1.Admin/ListDeletedTopics" => {
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                        self.inner.clone(),
+                        |service, request| <T as Admin>::list_deleted_topics(service, request),
+                    );
+                    let options = crate::wire::unary::ServerOptions {
+                        accept_compression: self.accept_compression_encodings,
+                        send_compression: self.send_compression_encodings,
+                        request_bytes_max: self.max_decoding_message_size,
+                        response_bytes_max: self.max_encoding_message_size,
+                    };
+                    crate::wire::unary::serve(handler, options, req)
+                }
+                "/duramen.v1.Admin/SetDeletionGrace" => {
+                    let handler = crate::wire::unary::UnaryMethodHandler::new(
+                        self.inner.clone(),
+                        |service, request| <T as Admin>::set_deletion_grace(service, request),
                     );
                     let options = crate::wire::unary::ServerOptions {
                         accept_compression: self.accept_compression_encodings,

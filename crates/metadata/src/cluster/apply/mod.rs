@@ -7,17 +7,18 @@ mod replicas;
 mod topics;
 
 pub(super) use replicas::placement_mut;
+pub(super) use topics::unknown_topic;
 
 use super::catalogue::{Catalogue, Replica};
 use super::check::{INTERNAL_PARTITIONS_MAX, NODES_MAX, PARTITIONS_MAX};
 use super::command::{Command, Outcome, Rejection, RejectionKind};
-use duramen_model::{NodeId, ReplicaId};
+use duramen_model::{NodeId, ReplicaId, TopicName};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 type ApplyResult = Result<Outcome, Rejection>;
 
-fn not_found(message: impl Into<String>) -> Rejection {
+pub(super) fn not_found(message: impl Into<String>) -> Rejection {
     Rejection::new(RejectionKind::NotFound, message)
 }
 
@@ -29,7 +30,7 @@ fn foreign(message: impl Into<String>) -> Rejection {
     Rejection::new(RejectionKind::Foreign, message)
 }
 
-fn exists(message: impl Into<String>) -> Rejection {
+pub(super) fn exists(message: impl Into<String>) -> Rejection {
     Rejection::new(RejectionKind::Exists, message)
 }
 
@@ -63,8 +64,17 @@ impl Catalogue {
         self.check_protocol(command)?;
         self.check_no_restoring_topic(command)?;
         self.check_limits(command)?;
+        let partitions_before = self.partition_count();
+        let outcome = self.apply_checked(command, absent)?;
+        if self.partition_count() > partitions_before {
+            self.purge_beyond_partition_limit();
+        }
+        Ok(outcome)
+    }
+
+    fn apply_checked(&mut self, command: &Command, absent: &[NodeId]) -> ApplyResult {
         match command {
-            Command::Found { .. } => unreachable!("answered above"),
+            Command::Found { .. } => unreachable!("the caller has applied it"),
             Command::Register(node) => self.register(node),
             Command::CreateTopic { name, partitions, replication_factor, settings } => {
                 self.create_topic(name, *partitions, *replication_factor, settings, absent)
@@ -78,8 +88,16 @@ impl Catalogue {
             Command::AddPartitionsOn { name, partitions, nodes } => {
                 self.add_partitions_on(name, *partitions, nodes, absent)
             }
-            Command::DeleteTopic { name } => self.delete_topic(name),
-            Command::DeleteTopicById { name, id } => self.delete_topic_by_id(name, *id),
+            Command::DeleteTopic { name } => self.purge_by_name(name),
+            Command::DeleteTopicById { name, id, at } => self.delete_topic(name, *id, *at),
+            Command::PurgeTopic { name, id } => self.purge_topic(name, *id),
+            Command::PurgeDeleted { number, cause } => {
+                self.purge_deleted(*number, *cause);
+                Ok(Outcome::Done)
+            }
+            Command::UndeleteTopic { name, id, to, retention_age } => {
+                self.undelete_topic(name, *id, to, retention_age.as_deref())
+            }
             Command::DeleteRecords { name, before } => self.delete_records(name, before),
             Command::DeleteRecordsById { name, id, before } => {
                 self.delete_records_by_id(name, *id, before)
@@ -154,7 +172,11 @@ impl Catalogue {
         }
         let mut topics = BTreeSet::new();
         let mut replicas = BTreeSet::new();
-        for topic in self.topics.values() {
+        for (name, topic) in &self.topics {
+            let hidden_name = topic.deletion.as_ref().map(|_| TopicName::of_deleted(topic.id));
+            if hidden_name.map_or(name.is_of_deleted(), |hidden| hidden != *name) {
+                return Some(format!("the name of topic {} is invalid", topic.id.0));
+            }
             if topic.id.0 == 0 || topic.id.0 > self.last_topic || !topics.insert(topic.id) {
                 return Some(format!("the topic id {} is invalid", topic.id.0));
             }

@@ -45,6 +45,7 @@ impl Catalogue {
             settings: TopicSettings::default(),
             partitions: vec![Placement { replicas: vec![replica], ..Placement::default() }],
             resized: None,
+            deletion: None,
         };
         let name = TopicName::new(FIRST_TOPIC).expect("the first topic's name is valid");
         self.topics.insert(name, topic);
@@ -130,14 +131,13 @@ impl Catalogue {
             let node = self.node_name(node);
             return Err(not_now(format!("{node} is the last node that accepts replicas")));
         }
-        let stranded = self
-            .partitions()
-            .filter(|(_, _, it, _)| it.settings.restoring().is_none())
-            .find(|(_, _, _, placement)| {
+        let stranded = self.partitions().filter(|(_, _, it, _)| !it.is_hidden()).find(
+            |(_, _, _, placement)| {
                 let is_member = |replica: &&Replica| replica.state == ReplicaState::Member;
                 let mut members = placement.replicas.iter().filter(is_member).peekable();
                 members.peek().is_some() && members.all(|member| member.id.node() == node)
-            });
+            },
+        );
         if let Some(group) = stranded.map(|(group, ..)| group) {
             let name = self.name_of(group);
             let node = self.node_name(node);
@@ -155,6 +155,7 @@ impl Catalogue {
             known.state = NodeState::Removed;
         }
         self.unfill_without(node);
+        self.purge_lost_with(node);
         self.topics.update_all(|_, topic| {
             let replicas =
                 topic.partitions.iter_mut().flat_map(|placement| &mut placement.replicas);

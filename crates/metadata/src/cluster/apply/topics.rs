@@ -1,4 +1,4 @@
-//! Applies the commands that create, alter and delete topics.
+//! Applies the commands that create and alter topics, and delete records.
 
 use super::{ApplyResult, exists, ids_exhausted, not_found, not_now};
 use crate::cluster::catalogue::{
@@ -10,7 +10,7 @@ use crate::cluster::internal_topics::QUEUE_SERVICE;
 use duramen_model::released_texts::NO_TOPIC;
 use duramen_model::{
     AUDIT_TOPIC, DetailedReason, FIRST_TOPIC, Feature, NodeId, Offset, ReplicaId, TopicId,
-    TopicName,
+    TopicName, TopicNameError,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,6 +43,9 @@ impl Catalogue {
                 "the topic {name} exists already: `duramen topic describe {name}` shows it"
             )));
         }
+        if name.is_of_deleted() {
+            return Err(Rejection::invalid(TopicNameError.to_string()));
+        }
         check::check_replication_factor(replication_factor)?;
         check::check_topic_settings(settings, false, self.protocol)?;
         settings.check_together(None, self.protocol)?;
@@ -61,6 +64,7 @@ impl Catalogue {
                 .with_partitions(partitions),
             partitions: Vec::new(),
             resized: None,
+            deletion: None,
         })
     }
 
@@ -100,25 +104,6 @@ impl Catalogue {
             self.take_facts_from_settings();
         }
         Ok(Outcome::Done)
-    }
-
-    pub(super) fn delete_topic(&mut self, name: &TopicName) -> ApplyResult {
-        if name.as_str() == FIRST_TOPIC {
-            return Err(Rejection::invalid(format!(
-                "the topic {FIRST_TOPIC} is the one that log.v1 serves: it cannot be deleted"
-            )));
-        }
-        self.topics.remove(name).then_some(Outcome::Done).ok_or_else(|| unknown_topic(name))
-    }
-
-    pub(super) fn delete_topic_by_id(&mut self, name: &TopicName, id: TopicId) -> ApplyResult {
-        if self.topics.get(name).is_some_and(|topic| topic.id != id) {
-            return Err(not_now(format!(
-                "the topic {name} was deleted and created again: repeat the request to delete the \
-                 new topic"
-            )));
-        }
-        self.delete_topic(name)
     }
 
     pub(super) fn delete_records_by_id(
@@ -168,7 +153,8 @@ impl Catalogue {
     }
 
     fn check_room_with(&self, more: u32, reserve: u32) -> Result<(), Rejection> {
-        let has = self.partition_count() as u32;
+        // Deleted topics are purged to make room.
+        let has = (self.partition_count() - self.topics.deleted_partition_count()) as u32;
         if more == 0 {
             return Err(Rejection::invalid("a topic needs at least one partition"));
         }
@@ -219,7 +205,7 @@ impl Catalogue {
     }
 }
 
-pub(super) fn unknown_topic(name: &TopicName) -> Rejection {
+pub(in crate::cluster) fn unknown_topic(name: &TopicName) -> Rejection {
     Rejection::unknown(
         DetailedReason::UnknownTopic,
         format!(

@@ -66,6 +66,8 @@ impl PlacementOverrides {
             | Command::GroupsAre { .. }
             | Command::DeleteTopic { .. }
             | Command::DeleteTopicById { .. }
+            | Command::PurgeTopic { .. }
+            | Command::PurgeDeleted { .. }
             | Command::Register(_)
             | Command::Leave { .. }
             | Command::Remove { .. } => self.follow_catalogue(catalogue),

@@ -13,11 +13,13 @@ mod leaders;
 mod moves;
 mod new_partitions;
 mod pins;
+mod purges;
 mod repair;
 mod space;
 
 pub use super::voters::ControllerTargets;
 pub use new_partitions::nodes_to_avoid;
+pub use purges::due_purges;
 
 use super::balance::{BalanceParameters, ClusterBalancingMode, Tolerance};
 use super::catalogue::{Catalogue, Node, NodeState, Placement, Replica, ReplicaState, Topic};

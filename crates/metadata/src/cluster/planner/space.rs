@@ -15,7 +15,7 @@ const LARGE_BYTES_MIN: u64 = 1 << 20;
 /// The smallest partitions are not large either, as long as they together hold at most this share of all bytes.
 const SMALL_SHARE_MAX: f64 = 0.02;
 /// The share of a node's capacity beyond which it gets a replica only if the partition would otherwise lack one.
-const FILL_MAX: f64 = 0.9;
+pub(super) const FILL_MAX: f64 = 0.9;
 /// The share of a node's capacity beyond which it takes no small partition from an emptier node.
 const FILL_BY_COUNT_MAX: f64 = 0.5;
 /// The pressure that a node has from holding the average number of bytes, whatever its capacity. This makes nearly empty

@@ -183,7 +183,11 @@ fn protection_lasts_until_its_limits_are_removed_and_is_in_snapshots() {
     limit(catalogue, "a", TopicLimits { deletion_protection: true, ..Default::default() });
     let snapshot = CatalogueRecord::Snapshot { catalogue: catalogue.clone(), at: Offset(1) };
     assert_eq!(CatalogueRecord::decode(&snapshot.encode()), Ok(snapshot));
-    let by_id = Command::DeleteTopicById { name: topic("a1"), id: catalogue.topics["a1"].id };
+    let by_id = Command::DeleteTopicById {
+        name: topic("a1"),
+        id: catalogue.topics["a1"].id,
+        at: Default::default(),
+    };
     check(
         catalogue,
         &[(Command::DeleteTopic { name: topic("a1") }, "protected"), (by_id.clone(), "protected")],

@@ -5,6 +5,7 @@ mod authorization;
 mod balance;
 mod broken_links;
 mod catalogue;
+mod deletion;
 mod explicit_assignment;
 mod hidden_settings;
 mod internal_topics;

@@ -25,7 +25,13 @@ fn a_topic_is_hidden_and_holds_its_name_until_a_majority_has_it() {
     for other in [begin("another"), create("orders", 1, 1)] {
         assert_eq!(kind(catalogue, &other), Some(RejectionKind::Exists));
     }
-    assert!(!catalogue.without_restoring().unwrap().topics.contains_key(&topic("orders")));
+    assert!(
+        !catalogue
+            .without_hidden((&Catalogue::default(), &Catalogue::default()))
+            .unwrap()
+            .topics
+            .contains_key(&topic("orders"))
+    );
     assert_eq!(next_step(catalogue, &world.liveness), None, "an empty replica would elect itself");
 
     let id = catalogue.topics[&topic("orders")].id;
@@ -49,7 +55,7 @@ fn a_topic_is_hidden_and_holds_its_name_until_a_majority_has_it() {
     world.converge();
     let catalogue = &mut world.catalogue;
     assert_eq!([&finish, &finish].map(|it| kind(catalogue, it)), [None; 2]);
-    assert_eq!(catalogue.without_restoring(), None);
+    assert_eq!(catalogue.without_hidden((&Catalogue::default(), &Catalogue::default())), None);
     assert_eq!(catalogue.topics[&topic("orders")].partitions[0].replicas.len(), 3);
     assert_eq!(kind(catalogue, &begin("one")), Some(RejectionKind::Exists));
 }

@@ -30,8 +30,8 @@ use duramen_model::{Clock, GroupId, NodeId, Term, TopicId, TopicName};
 use duramen_services::groups::SERVICE;
 use duramen_services::groups::{
     ClusterTopicsSnapshot, GroupCoordinatorOptions, GroupCoordinatorRequest,
-    GroupCoordinatorResponse, GroupCoordinatorState, NAMES, PARTITIONS, TopicIds, TopicLookup,
-    TopicMetadataVersion, partition_of_group,
+    GroupCoordinatorResponse, GroupCoordinatorState, NAMES, PARTITIONS, TopicLookup,
+    TopicMetadataVersion, TopicStatus, partition_of_group,
 };
 use duramen_services::host::ServiceHandle;
 use duramen_supervision::Supervisor;
@@ -155,7 +155,7 @@ impl LocalGroupCoordinators {
         loop {
             let catalogue = catalogues.borrow_and_update().clone();
             leaders.mark_unchanged();
-            let now = (self.locally_led_partitions(&catalogue), topics.version().deleted);
+            let now = (self.locally_led_partitions(&catalogue), topics.version().deletions);
             let is_clean = cleaned.as_ref() == Some(&now) || self.clean_up(&now.0).await;
             cleaned = is_clean.then_some(now);
             tokio::select! {
@@ -512,20 +512,29 @@ impl TopicLookup for NodeTopicService {
     }
 
     fn list(&self, known: &ClusterTopicsSnapshot) -> Option<ClusterTopicsSnapshot> {
-        known.rebuild_if_changed(&self.control().catalogue_with_restoring())
+        known.rebuild_if_changed(&self.control().catalogue_with_hidden())
     }
 
-    fn find(&self, name: &TopicName) -> TopicIds {
-        let catalogue = self.control().catalogue_with_restoring();
-        let current = catalogue.topics.get(name).map(|topic| topic.id);
-        TopicIds { current, newest: TopicId(catalogue.last_topic) }
+    fn id_of(&self, name: &TopicName) -> Option<TopicId> {
+        self.control().catalogue_with_hidden().topics.get(name).map(|topic| topic.id)
+    }
+
+    fn status(&self, topic: TopicId) -> TopicStatus {
+        let catalogue = self.control().catalogue_with_hidden();
+        match catalogue.topic_name(topic) {
+            Some(name) if name.is_of_deleted() => TopicStatus::Deleted,
+            Some(name) => TopicStatus::Named(name.clone()),
+            None if catalogue.is_purged(topic) => TopicStatus::Purged,
+            None => TopicStatus::NotKnownYet,
+        }
     }
 
     fn version(&self) -> TopicMetadataVersion {
-        let catalogue = self.control().catalogue_with_restoring();
+        let catalogue = self.control().catalogue_with_hidden();
+        let purged = (catalogue.last_topic as usize).saturating_sub(catalogue.topics.len());
         TopicMetadataVersion {
             newest: TopicId(catalogue.last_topic),
-            deleted: (catalogue.last_topic as usize).saturating_sub(catalogue.topics.len()),
+            deletions: catalogue.deletions.renames + purged as u64,
         }
     }
 }

@@ -30,11 +30,12 @@ pub(super) struct Subscription {
     bytes: usize,
 }
 
-/// The topics that a pattern matches, among those with ids up to `tried_up_to`. A topic never changes its name, so each
-/// is tested only once.
+/// The topics that a pattern matches, among those with ids up to `tried_up_to`. Each topic is tested only once, unless
+/// one may have been undeleted.
 #[derive(Debug, Default)]
 pub(super) struct PatternMatchCache {
     tried_up_to: u32,
+    renames: u64,
     topics: Vec<TopicId>,
 }
 
@@ -153,7 +154,8 @@ impl ConsumerGroupState {
         if pattern.is_empty() {
             return Ok(Vec::new());
         }
-        if let Some(known) = self.matches.get(pattern).filter(|it| it.tried_up_to == list.newest())
+        if let Some(known) = self.matches.get(pattern)
+            && (known.tried_up_to, known.renames) == (list.newest(), list.renames())
         {
             return Ok(known.topics.clone());
         }
@@ -164,6 +166,9 @@ impl ConsumerGroupState {
                 .retain(|known, _| members.values().any(|m| m.subscription.pattern == *known));
         }
         let known = self.matches.entry(pattern.to_owned()).or_default();
+        if known.renames != list.renames() {
+            *known = PatternMatchCache { renames: list.renames(), ..PatternMatchCache::default() };
+        }
         known.topics.retain(|id| list.get(*id).is_some());
         for topic in list.after(known.tried_up_to).filter(|topic| !topic.is_namespace) {
             if regex.is_match(topic.name.as_str().as_bytes()) {

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::{Arc, Weak};
 
-/// A fingerprint of a topic list, which changes when a topic is created, deleted or given more partitions.
-pub(super) type TopicListFingerprint = (u32, usize, u64);
+/// A fingerprint of a topic list, which changes when a topic is created, deleted, undeleted or given more partitions.
+pub(super) type TopicListFingerprint = (u32, usize, u64, u64);
 
 /// A topic in a [`ClusterTopicsSnapshot`].
 #[derive(Debug)]
@@ -37,7 +37,8 @@ impl ClusterTopicsSnapshot {
         if self.source.as_ptr() == Arc::as_ptr(catalogue) {
             return None;
         }
-        let topics = catalogue.topics.iter().map(|(name, topic)| AssignableTopic {
+        let live = catalogue.topics.iter().filter(|(_, topic)| topic.deletion.is_none());
+        let topics = live.map(|(name, topic)| AssignableTopic {
             id: topic.id,
             name: name.clone(),
             // List a topic that is being restored right away, but without partitions. Subscriptions examine only topic
@@ -45,15 +46,15 @@ impl ClusterTopicsSnapshot {
             partitions: topic.settings.restoring().map_or(topic.partitions.len() as u32, |_| 0),
             is_namespace: topic.internal() == Some(queue::SERVICE),
         });
-        let list = Self::new(catalogue.last_topic, topics.collect());
+        let list = Self::new(catalogue.last_topic, catalogue.deletions.renames, topics.collect());
         Some(Self { source: Arc::downgrade(catalogue), ..list })
     }
 
     /// Creates a snapshot of `topics`. `newest` is the id of the most recently created topic, which may have been
-    /// deleted since.
+    /// deleted since. `renames` grows when a topic is undeleted.
     #[must_use]
-    pub fn new(newest: u32, topics: Vec<AssignableTopic>) -> Self {
-        let mut list = Self { fingerprint: (newest, topics.len(), 0), ..Self::default() };
+    pub fn new(newest: u32, renames: u64, topics: Vec<AssignableTopic>) -> Self {
+        let mut list = Self { fingerprint: (newest, topics.len(), 0, renames), ..Self::default() };
         for topic in topics {
             list.fingerprint.2 += u64::from(topic.partitions);
             list.by_name.insert(topic.name.clone(), topic.id);
@@ -64,6 +65,10 @@ impl ClusterTopicsSnapshot {
 
     pub(super) fn newest(&self) -> u32 {
         self.fingerprint.0
+    }
+
+    pub(super) fn renames(&self) -> u64 {
+        self.fingerprint.3
     }
 
     pub(crate) fn get(&self, id: TopicId) -> Option<&AssignableTopic> {

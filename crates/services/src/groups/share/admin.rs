@@ -116,7 +116,7 @@ impl ShareGroupState {
                 idle_for: ago(known.active_at),
             });
         };
-        self.partitions.iter().for_each(|(key, known)| add(*key, known, Some(known.next)));
+        self.listed_partitions().for_each(|(key, known)| add(*key, known, Some(known.next)));
         let list = &step.topic_list;
         for topic in subscribed.iter().filter_map(|name| list.get(list.id_of(name)?)) {
             let unread = PartitionDeliveryState::new(topic.name.clone(), 0, self.has_members_since);
@@ -127,7 +127,7 @@ impl ShareGroupState {
 
     /// Returns the topics that the group has read or that its members subscribe to, sorted by name.
     pub(super) fn topics(&self) -> Vec<TopicName> {
-        let read = self.partitions.values().map(|known| &known.topic);
+        let read = self.listed_partitions().map(|(_, known)| &known.topic);
         let all: BTreeSet<_> = read.chain(self.members.values().flat_map(|it| &it.names)).collect();
         all.into_iter().cloned().collect()
     }
@@ -240,7 +240,7 @@ impl ShareGroupState {
         client: Option<&dyn GroupClientPermissions>,
         step: &mut GroupEventInputsAndEffects,
     ) -> Result<(), GroupError> {
-        self.check_idle(self.partitions.values().map(|known| &known.topic), client)?;
+        self.check_idle(self.listed_partitions().map(|(_, known)| &known.topic), client)?;
         self.remove_partitions(|_, _, _| true, step);
         self.epoch = None;
         step.change(stored::key(&self.id, ShareGroupStateKey::Group), None);

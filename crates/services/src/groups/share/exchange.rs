@@ -1,5 +1,6 @@
 //! Handles the requests of partition leaders: acknowledging records, locking records, and waiting for records.
 
+use super::super::topics::Disposal;
 use super::ShareGroupState;
 use super::deliveries::{PartitionDeliveryState, ShareGroupConfigAndTime};
 use super::stored::{self, ShareGroupStateKey};
@@ -75,7 +76,8 @@ impl ShareGroupState {
             let offer = if reads { partition_request.offer } else { None };
             let needs_begin =
                 offer.is_some_and(|offer| !self.begin(&partition_request, offer, step));
-            let Some(known) = self.partitions.get_mut(&key) else {
+            let known = self.partitions.get_mut(&key);
+            let Some(known) = known.filter(|it| it.topic == partition_request.name) else {
                 let acked =
                     (!partition_request.acks.is_empty()).then_some(Err(AckError::NotDelivered));
                 partitions.push(PartitionAcquireOutcome {
@@ -133,9 +135,11 @@ impl ShareGroupState {
         step: &GroupEventInputsAndEffects,
     ) -> bool {
         let key = (partition_request.topic, partition_request.partition);
-        if self.partitions.contains_key(&key)
+        // A topic that was undeleted under another name starts afresh.
+        let name = &partition_request.name;
+        if self.partitions.get(&key).is_some_and(|known| known.topic == *name)
             || self.partitions.len() >= PARTITIONS_MAX
-            || super::is_deleted(partition_request.topic, &partition_request.name, step)
+            || matches!(step.disposal_of(key.0, name), Disposal::Park | Disposal::Remove)
         {
             return true;
         }

@@ -23,6 +23,7 @@ pub use stored::reencode_share;
 use super::TopicMetadataVersion;
 use super::step::GroupEventInputsAndEffects;
 use super::stored::UnreadableGroupRecord;
+use super::topics::Disposal;
 use bytes::Bytes;
 use deliveries::PartitionDeliveryState;
 use duramen_api::groups::ListedGroup;
@@ -60,17 +61,12 @@ struct ShareGroupState {
     has_members_since: Duration,
     last_exit: Option<MemberDepartureReason>,
     /// The catalogue version that the group's partitions were last checked against.
-    reconciled: Option<TopicMetadataVersion>,
+    reconciled: Option<(TopicMetadataVersion, bool)>,
+    /// The deleted topics whose delivery states are kept in case they come back, and that requests do not list.
+    parked_topics: BTreeSet<TopicId>,
     next_tick_at: Option<Duration>,
     /// Whether one of the group's stored records is unreadable, because a newer release wrote it.
     is_unreadable: bool,
-}
-
-/// Returns whether a topic is known to be deleted. A topic that is newer than this node's catalogue does not count as
-/// deleted, because an earlier coordinator or a partition's leader may have learned of it first.
-fn is_deleted(topic: TopicId, name: &TopicName, step: &GroupEventInputsAndEffects) -> bool {
-    let newest = step.topics.version().newest;
-    topic <= newest && step.topics.id_of(name) != Some(topic)
 }
 
 impl ShareGroupState {
@@ -83,12 +79,25 @@ impl ShareGroupState {
             && self.waiters.is_empty()
     }
 
-    /// Forgets the partitions of deleted topics.
+    /// Parks the partitions of deleted topics, and forgets those of purged topics.
     fn reconcile(&mut self, step: &mut GroupEventInputsAndEffects) {
-        let version = Some(step.topics.version());
+        let version = Some((step.topics.version(), step.are_topics_confirmed));
         if std::mem::replace(&mut self.reconciled, version) != version {
-            self.remove_partitions(is_deleted, step);
+            self.remove_partitions(
+                |id, name, step| step.disposal_of(id, name) == Disposal::Remove,
+                step,
+            );
+            let topics = self.partitions.iter().map(|((id, _), known)| (*id, &known.topic));
+            let parked = topics.filter(|(id, name)| step.disposal_of(*id, name) == Disposal::Park);
+            self.parked_topics = parked.map(|(id, _)| id).collect();
         }
+    }
+
+    /// Returns the delivery states, without those of deleted topics.
+    fn listed_partitions(
+        &self,
+    ) -> impl Iterator<Item = (&(TopicId, u32), &PartitionDeliveryState)> {
+        self.partitions.iter().filter(|((topic, _), _)| !self.parked_topics.contains(topic))
     }
 
     fn next_due(&self) -> Option<Duration> {

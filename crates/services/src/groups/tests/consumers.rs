@@ -188,6 +188,19 @@ fn members_follow_new_topics_new_partitions_and_deletions() {
 }
 
 #[test]
+fn members_follow_an_undelete_by_name_and_by_pattern() {
+    let mut world = GroupHarness::new(1);
+    let mut a = SimulatedConsumer::with("a", |join| join.pattern = Some("shop".into()));
+    assert_eq!(world.settle([&mut a]), [4]);
+    let [t, u] = ["t", "u"].map(|name| world.catalogue.lock().delete_with_grace(name));
+    assert_eq!(world.settle([&mut a]), [0]);
+    world.catalogue.lock().undelete(t, "t");
+    assert_eq!(world.settle([&mut a]), [4]);
+    world.catalogue.lock().undelete(u, "shop");
+    assert_eq!(world.settle([&mut a]), [8]);
+}
+
+#[test]
 fn an_invalid_heartbeat_leaves_nothing_behind() {
     let mut world = GroupHarness::new(1);
     for pattern in ["(", "a)|(b", "(?=a)", "(a{1000}){1000}", &"a".repeat(5_000)] {

@@ -581,6 +581,25 @@ fn a_coordinator_whose_catalogue_is_behind_keeps_deliveries_of_newer_topics() {
 }
 
 #[test]
+fn deliveries_come_back_with_their_topic_but_not_under_another_name() {
+    let mut it = ShareGroupFixture::new(5, &[]);
+    it.fetch("a", 2);
+    it.ack("a", &[ShareAcknowledgement(0..2, Accept)]).unwrap();
+    let id = it.world.catalogue.lock().delete_with_grace("t");
+    it.world.send(GroupCoordinatorRequest::CleanUp);
+    assert_eq!(it.described().partitions, []);
+    it.world.change_coordinator();
+    it.world.catalogue.lock().undelete(id, "t");
+    assert_eq!(it.fetch("a", 9), [AcquiredRecordRange(2..5, 1)]);
+
+    it.world.catalogue.lock().delete_with_grace("t");
+    it.world.catalogue.lock().undelete(id, "other");
+    it.world.send(GroupCoordinatorRequest::CleanUp);
+    it.world.pass(seconds(1));
+    assert_eq!(it.stored().keys().filter(|key| key[0] == 7).count(), 0);
+}
+
+#[test]
 fn a_restore_removes_members_releases_locks_and_lowers_deliveries() {
     let mut it = ShareGroupFixture::new(9, &[]);
     it.fetch("a", 8);

@@ -109,3 +109,63 @@ fn a_position_without_a_number_is_removed_once_the_catalogue_is_confirmed() {
     world.send(GroupCoordinatorRequest::CleanUp);
     assert_eq!(world.positions(), []);
 }
+
+#[test]
+fn offsets_come_back_with_their_topic_however_long_it_was_deleted() {
+    let mut world = GroupHarness::new(1);
+    world.ask(commit(None, "t", 10)).unwrap();
+    let old = world.catalogue.lock().delete_with_grace("t");
+    assert_eq!(world.positions(), []);
+    world.pass(seconds(30 * 24 * 3600));
+    world.catalogue.lock().create("t");
+    assert_eq!(world.positions(), []);
+    world.ask(commit(None, "t", 3)).unwrap();
+    world.change_coordinator();
+
+    let new = world.catalogue.lock().delete_with_grace("t");
+    world.catalogue.lock().undelete(old, "t");
+    world.pass(seconds(3600));
+    assert_eq!(world.positions(), [("t".into(), 0, 10)]);
+    world.catalogue.lock().delete_with_grace("t");
+    world.catalogue.lock().undelete(new, "t");
+    world.change_coordinator();
+    assert_eq!(world.positions(), [("t".into(), 0, 3)]);
+}
+
+#[test]
+fn parked_offsets_end_with_a_purge_a_new_name_or_their_group() {
+    let ends: [fn(&mut GroupHarness, duramen_model::TopicId); 3] = [
+        |world, id| world.catalogue.lock().purge(id),
+        |world, id| world.catalogue.lock().undelete(id, "other"),
+        |world, _| drop(world.ask(GroupRequest::Delete).unwrap()),
+    ];
+    for end in ends {
+        let mut world = GroupHarness::new(1);
+        world.ask(commit(None, "t", 10)).unwrap();
+        let id = world.catalogue.lock().delete_with_grace("t");
+        assert_eq!(world.positions(), []);
+        end(&mut world, id);
+        world.send(GroupCoordinatorRequest::CleanUp);
+        assert_eq!(world.positions(), []);
+        let newest: std::collections::BTreeMap<_, _> =
+            world.log.iter().map(|change| (&change.key, &change.value)).collect();
+        assert!(newest.values().all(|value| value.is_none()), "{newest:?}");
+    }
+}
+
+#[test]
+fn a_coordinator_that_missed_an_undelete_removes_no_offset() {
+    let mut world = GroupHarness::new(1);
+    let before = world.catalogue.lock().clone();
+    let id = world.catalogue.lock().delete_with_grace("t");
+    let deleted = world.catalogue.lock().clone();
+    world.catalogue.lock().undelete(id, "other");
+    world.ask(commit(None, "other", 10)).unwrap();
+    let current = world.catalogue.lock().clone();
+    for catalogue in [before, deleted, current] {
+        *world.catalogue.lock() = catalogue;
+        world.load();
+        world.pass(seconds(1));
+    }
+    assert_eq!(world.positions(), [("other".into(), 0, 10)]);
+}

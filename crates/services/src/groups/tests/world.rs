@@ -2,7 +2,8 @@
 
 use crate::groups::{
     AssignableTopic, ClusterTopicsSnapshot, GroupCoordinatorOptions, GroupCoordinatorRequest,
-    GroupCoordinatorResponse, GroupCoordinatorState, TopicIds, TopicLookup, TopicMetadataVersion,
+    GroupCoordinatorResponse, GroupCoordinatorState, TopicLookup, TopicMetadataVersion,
+    TopicStatus,
 };
 use crate::state_machine::{
     KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, ServiceStateMachine,
@@ -31,9 +32,12 @@ pub enum CoordinatorCrashPlan {
 }
 
 /// A stand-in for a node's catalogue, which tells the coordinator which topics exist.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct FakeTopicLookup {
     numbers: BTreeMap<TopicName, TopicId>,
+    /// The topics that can be undeleted.
+    deleted: BTreeSet<TopicId>,
+    renames: u64,
     newest: u32,
     pub protocol: u32,
     /// The partition counts. Topics that are not listed here have four partitions.
@@ -55,6 +59,23 @@ impl FakeTopicLookup {
     pub fn delete(&mut self, name: &str) {
         self.numbers.remove(name).unwrap();
     }
+
+    pub fn delete_with_grace(&mut self, name: &str) -> TopicId {
+        let id = self.numbers.remove(name).unwrap();
+        self.deleted.insert(id);
+        self.renames += 1;
+        id
+    }
+
+    pub fn undelete(&mut self, id: TopicId, name: &str) {
+        assert!(self.deleted.remove(&id));
+        assert!(self.numbers.insert(TopicName::new(name).unwrap(), id).is_none());
+        self.renames += 1;
+    }
+
+    pub fn purge(&mut self, id: TopicId) {
+        assert!(self.deleted.remove(&id));
+    }
 }
 
 impl TopicLookup for Mutex<FakeTopicLookup> {
@@ -62,26 +83,35 @@ impl TopicLookup for Mutex<FakeTopicLookup> {
         feature.since() <= self.lock().protocol
     }
 
-    fn find(&self, name: &TopicName) -> TopicIds {
-        let FakeTopicLookup { numbers, newest, .. } = &*self.lock();
-        TopicIds { current: numbers.get(name).copied(), newest: TopicId(*newest) }
+    fn id_of(&self, name: &TopicName) -> Option<TopicId> {
+        self.lock().numbers.get(name).copied()
+    }
+
+    fn status(&self, topic: TopicId) -> TopicStatus {
+        let FakeTopicLookup { numbers, deleted, newest, .. } = &*self.lock();
+        match numbers.iter().find(|(_, id)| **id == topic) {
+            Some((name, _)) => TopicStatus::Named(name.clone()),
+            None if deleted.contains(&topic) => TopicStatus::Deleted,
+            None if topic.0 > *newest => TopicStatus::NotKnownYet,
+            None => TopicStatus::Purged,
+        }
     }
 
     fn version(&self) -> TopicMetadataVersion {
-        let FakeTopicLookup { numbers, newest, .. } = &*self.lock();
-        let deleted = *newest as usize - numbers.len();
-        TopicMetadataVersion { newest: TopicId(*newest), deleted }
+        let FakeTopicLookup { numbers, deleted, renames, newest, .. } = &*self.lock();
+        let purged = *newest as usize - numbers.len() - deleted.len();
+        TopicMetadataVersion { newest: TopicId(*newest), deletions: renames + purged as u64 }
     }
 
     fn list(&self, _: &ClusterTopicsSnapshot) -> Option<ClusterTopicsSnapshot> {
-        let FakeTopicLookup { numbers, newest, partitions, .. } = &*self.lock();
+        let FakeTopicLookup { numbers, newest, renames, partitions, .. } = &*self.lock();
         let topics = numbers.iter().map(|(name, id)| AssignableTopic {
             id: *id,
             name: name.clone(),
             partitions: partitions.get(id).copied().unwrap_or(4),
             is_namespace: name.as_str().starts_with('_'),
         });
-        Some(ClusterTopicsSnapshot::new(*newest, topics.collect()))
+        Some(ClusterTopicsSnapshot::new(*newest, *renames, topics.collect()))
     }
 }
 
@@ -107,8 +137,7 @@ pub fn seconds(seconds: u64) -> Duration {
 
 impl GroupHarness {
     pub fn new(seed: u64) -> Self {
-        let (numbers, partitions) = Default::default();
-        let mut catalogue = FakeTopicLookup { numbers, partitions, newest: 0, protocol: PROTOCOL };
+        let mut catalogue = FakeTopicLookup { protocol: PROTOCOL, ..FakeTopicLookup::default() };
         catalogue.create("t");
         catalogue.create("u");
         let catalogue = Arc::new(Mutex::new(catalogue));

@@ -57,7 +57,7 @@ impl AdminService {
     ) -> Result<(CallerAuthorizer, Arc<Catalogue>), Refusal> {
         let time = deadline::at_most(self.wait_max, request.metadata());
         confirm_catalogue(&*self.view.control, time).await?;
-        let catalogue = self.view.control.catalogue_with_restoring();
+        let catalogue = self.view.control.catalogue_with_hidden();
         let auth = CallerAuthorizer::of(request.extensions());
         auth.wait_for_policy(catalogue.access.generation, super::APPLY_TIMEOUT).await;
         Ok((auth, catalogue))

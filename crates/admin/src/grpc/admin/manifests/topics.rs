@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 
 /// Returns the section in which a manifest declares a topic, or `None` if it cannot be declared.
 pub(super) fn section_of(name: &TopicName, topic: &Topic) -> Option<ManifestSection> {
-    if topic.settings.belong_to_nodes(name) || topic.settings.restoring().is_some() {
+    if topic.settings.belong_to_nodes(name) || topic.is_hidden() {
         return None;
     }
     Some(if topic.internal().is_some() {

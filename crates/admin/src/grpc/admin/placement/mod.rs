@@ -78,7 +78,7 @@ impl pb::placement_server::Placement for AdminService {
     ) -> GrpcResult<pb::ListMovesResponse> {
         self.confirm_placement().await?;
         let auth = CallerAuthorizer::of(request.extensions());
-        let catalogue = self.view.control.catalogue_with_restoring();
+        let catalogue = self.view.control.catalogue_with_hidden();
         let hidden = HiddenTopics::of(&catalogue, &auth).map_err(Refusal::from)?;
         let mut moves = moves::describe(self, None).await;
         for pb::PartitionMove { topic, blocked, .. } in &mut moves {

@@ -1,0 +1,138 @@
+// Deleted topics are kept for the cluster's grace period, and can be undeleted meanwhile.
+
+use crate::harness::binary::run;
+use duramen::testing::{Cluster, until};
+use std::path::PathBuf;
+
+/// Runs a command at the first node, and returns whether it succeeded, and all that it printed.
+fn attempt(cluster: &Cluster, line: &str) -> (bool, String) {
+    let address = cluster.node(1).rpc_addr().to_string();
+    let arguments: Vec<_> = line.split(' ').chain(["--addr", &address]).collect();
+    let output = run(&arguments, b"");
+    let printed = [output.stdout, output.stderr].concat();
+    (output.status.success(), String::from_utf8_lossy(&printed).into())
+}
+
+#[track_caller]
+fn succeed(cluster: &Cluster, line: &str) -> String {
+    let (is_ok, printed) = attempt(cluster, line);
+    assert!(is_ok, "{line}: {printed}");
+    printed
+}
+
+#[track_caller]
+fn fail(cluster: &Cluster, line: &str, expected: &str) {
+    let (is_ok, printed) = attempt(cluster, line);
+    assert!(!is_ok && printed.contains(expected), "{line}: {printed}");
+}
+
+fn records(cluster: &Cluster, arguments: &str) -> Vec<String> {
+    let printed = succeed(cluster, &format!("consume {arguments} --consistency linearizable"));
+    printed.lines().filter(|line| line.starts_with("r-")).map(String::from).collect()
+}
+
+fn topic_directory(cluster: &Cluster, node: usize, name: &str) -> PathBuf {
+    cluster.node(node).data_dir().join("partitions").join(name)
+}
+
+fn with_grace(nodes: usize, period: &str) -> Cluster {
+    let cluster = Cluster::start(nodes);
+    succeed(&cluster, &format!("cluster deletion-grace {period}"));
+    cluster
+}
+
+#[test]
+fn a_topic_comes_back_with_its_records_and_offsets_also_on_a_node_that_missed_everything() {
+    let mut cluster = with_grace(3, "1h");
+    succeed(&cluster, "topic create orders --set retention_age=7d");
+    succeed(&cluster, "produce orders r-1 r-2");
+    assert_eq!(records(&cluster, "orders --group billing"), ["r-1", "r-2"]);
+    succeed(&cluster, "produce orders r-3");
+    cluster.stop_node(3);
+
+    assert!(succeed(&cluster, "topic delete orders --yes").contains("topic undelete orders"));
+    fail(&cluster, "topic describe orders", "there is no topic");
+    succeed(&cluster, "topic create orders");
+    succeed(&cluster, "produce orders r-new");
+    assert_eq!(records(&cluster, "orders --group billing"), ["r-new"]);
+    fail(&cluster, "topic undelete orders", "--as");
+    succeed(&cluster, "topic delete orders --yes");
+    succeed(&cluster, "topic undelete orders --as newer");
+    assert_eq!(records(&cluster, "newer --group billing"), ["r-new"]);
+    assert!(succeed(&cluster, "topic undelete orders").contains("retention_age = 7d"));
+    assert_eq!(records(&cluster, "orders --group billing"), ["r-3"]);
+
+    succeed(&cluster, "topic delete orders --yes");
+    succeed(&cluster, "topic undelete orders --as older");
+    cluster.restart(3);
+    until("the third node has renamed its replica", || {
+        topic_directory(&cluster, 3, "older/0").exists()
+            && !topic_directory(&cluster, 3, "orders").exists()
+    });
+    until("it is healthy", || attempt(&cluster, "cluster health").0);
+    cluster.stop_node(2);
+    assert_eq!(records(&cluster, "older"), ["r-1", "r-2", "r-3"]);
+}
+
+#[test]
+fn a_purge_and_the_end_of_the_period_leave_no_file() {
+    let cluster = with_grace(1, "1h");
+    for name in ["live", "deleted", "expired"] {
+        succeed(&cluster, &format!("topic create {name}"));
+    }
+    succeed(&cluster, "topic delete live --purge --yes");
+    succeed(&cluster, "topic delete deleted --yes");
+    fail(&cluster, "topic delete deleted --purge --yes", "add --id with its id (3)");
+    succeed(&cluster, "cluster deletion-grace 1s");
+    succeed(&cluster, "topic delete expired --yes");
+    until("the period ends", || !succeed(&cluster, "topic list --deleted").contains("expired"));
+    succeed(&cluster, "topic delete deleted --purge --id 3 --yes");
+    fail(&cluster, "topic undelete deleted", "there is no deleted topic");
+    until("only the first topic has files", || {
+        std::fs::read_dir(topic_directory(&cluster, 1, "")).unwrap().count() == 1
+    });
+}
+
+#[test]
+fn an_undelete_lets_no_record_expire_without_consent() {
+    let cluster = with_grace(1, "1h");
+    // Records that would expire within ten minutes count as expiring at once.
+    succeed(&cluster, "topic create clicks --set retention_age=9m");
+    succeed(&cluster, "topic delete clicks --yes");
+    succeed(&cluster, "topic undelete clicks");
+    succeed(&cluster, "produce clicks r-1");
+    succeed(&cluster, "topic delete clicks --yes");
+    fail(&cluster, "topic undelete clicks", "1 partition would keep records for 9m");
+    assert!(succeed(&cluster, "topic undelete clicks --retention-age 1d").contains("= 1d"));
+    assert_eq!(records(&cluster, "clicks"), ["r-1"]);
+}
+
+#[test]
+fn retention_waits_while_a_topic_is_deleted() {
+    let cluster = with_grace(1, "1h");
+    let create = "--set retention_age=5s --set segment_age_max=1s";
+    for name in ["deleted", "witness"] {
+        succeed(&cluster, &format!("topic create {name} {create}"));
+    }
+    succeed(&cluster, "produce deleted r-1");
+    succeed(&cluster, "topic delete deleted --yes");
+    succeed(&cluster, "produce witness r-1");
+    until("the younger record expires", || {
+        attempt(&cluster, "consume witness").1.lines().all(|line| line != "r-1")
+    });
+    succeed(&cluster, "topic undelete deleted --retention-age none");
+    assert_eq!(records(&cluster, "deleted"), ["r-1"]);
+}
+
+#[test]
+fn a_rename_that_a_crash_has_interrupted_loses_nothing() {
+    let mut cluster = with_grace(1, "1h");
+    succeed(&cluster, "topic create orders");
+    succeed(&cluster, "produce orders r-1");
+    let [own, hidden] = ["orders", "deleted~2"].map(|name| topic_directory(&cluster, 1, name));
+    cluster.stop_node(1);
+    std::fs::rename(own, &hidden).unwrap();
+    cluster.restart(1);
+    assert_eq!(records(&cluster, "orders"), ["r-1"]);
+    assert!(!hidden.exists());
+}
