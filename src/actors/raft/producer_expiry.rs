@@ -1,7 +1,8 @@
-//! Runs the expiry of idempotent producers. Only a replica that remembers many producers has a timer for it.
+//! Runs the expiry of idempotent producers. Only a replica that remembers more than a few producers has a timer for it.
 
 use super::RaftActor;
 use crate::inspection::ReplicaStateEvent;
+use crate::partition::sequences::ProducerExpiry;
 use actix::prelude::*;
 
 impl RaftActor {
@@ -24,7 +25,7 @@ impl RaftActor {
 
     /// Starts the timer if any producer can expire. Housekeeping calls this, and follows every write to the log.
     pub(super) fn start_producer_expiry(&mut self, context: &mut Context<Self>) {
-        if !self.is_expiry_scheduled && self.sequences.committed().has_grown() {
+        if !self.is_expiry_scheduled && ProducerExpiry::has_work(&self.sequences) {
             self.expire_producers(context);
         }
     }

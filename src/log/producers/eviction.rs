@@ -16,8 +16,8 @@ pub const PRODUCER_MEMORY_BYTES: usize = 256;
 /// The estimated additional memory of a producer that uses transactions.
 const TRANSACTIONAL_MEMORY_BYTES: usize = 96;
 
-/// Returns how many of the most recent producers a replica remembers regardless of their age.
-pub(super) fn base_limit() -> u32 {
+/// Returns how many of the most recent producers a replica remembers regardless of their age, while it has memory.
+pub fn base_limit() -> u32 {
     knob!("producers.table-size", PRODUCERS_MAX, [4, 8])
 }
 
@@ -34,15 +34,21 @@ impl ProducerTable {
         knob!("producers.capacity", CAPACITY, [6, 10]).saturating_sub(self.by_last_offset.len())
     }
 
-    /// Returns whether the table has non-transactional producers beyond those that it always keeps.
+    /// Returns whether the table has non-transactional producers beyond [`base_limit`].
     pub fn has_grown(&self) -> bool {
         self.by_last_offset.len() > base_limit() as usize
     }
 
-    /// Returns the offset of the last batch of the producer that a new one would replace if memory is short.
-    pub fn next_to_evict(&self) -> Option<Offset> {
+    /// Returns the number of producers without transactions.
+    pub fn idempotent_count(&self) -> usize {
+        self.by_last_offset.len()
+    }
+
+    /// Returns the offset of the last batch of the producer that a new one would replace if memory is short, and the
+    /// table is to hold `kept` producers.
+    pub fn next_to_evict(&self, kept: usize) -> Option<Offset> {
         let (oldest, _) = self.by_last_offset.first_key_value()?;
-        (self.by_last_offset.len() >= base_limit() as usize).then_some(*oldest)
+        (self.by_last_offset.len() >= kept).then_some(*oldest)
     }
 
     /// Returns whether the table still knows the producer's sequence.
@@ -50,16 +56,16 @@ impl ProducerTable {
         self.producers.contains_key(&id)
     }
 
-    /// Forgets the non-transactional producer whose last batch is the oldest, if the table has grown and that batch
+    /// Forgets the non-transactional producer whose last batch is the oldest, if there are more than `kept` and that batch
     /// begins below `before`. Returns the batch's base offset.
-    pub fn forget_oldest(&mut self, before: Offset) -> Option<Offset> {
-        if !self.has_grown() {
+    pub fn forget_oldest(&mut self, before: Offset, kept: usize) -> Option<Offset> {
+        if self.by_last_offset.len() <= kept {
             return None;
         }
         let oldest = self.by_last_offset.first_entry().filter(|oldest| *oldest.key() < before)?;
         let (offset, id) = oldest.remove_entry();
         self.producers.remove(&id);
-        self.producers_max = self.by_last_offset.len() as u32;
+        self.producers_max = (self.by_last_offset.len() as u32).max(base_limit());
         Some(offset)
     }
 
@@ -110,7 +116,7 @@ mod tests {
     fn a_grown_table_keeps_the_first_format_with_its_size_as_the_limit() {
         let mut table = table_of(1200);
         for (before, size) in [(0, 1200), (50, 1150), (1200, 1000)] {
-            while table.forget_oldest(Offset(before)).is_some() {}
+            while table.forget_oldest(Offset(before), 1000).is_some() {}
             let (_, sent) = read_snapshot_state(snapshot_state(Offset(0), &table)).unwrap();
             assert_eq!(sent, table);
             assert_eq!((sent.version(), sent.producers_max, sent.len()), (1, size, size as usize));

@@ -17,7 +17,7 @@ mod transactions_codec;
 
 pub use aborted::{Aborted, AbortedWithin};
 pub use codec::{ProducersError, read_snapshot_state, snapshot_state};
-pub use eviction::PRODUCER_MEMORY_BYTES;
+pub use eviction::{PRODUCER_MEMORY_BYTES, base_limit};
 pub use file::load_matching;
 pub(super) use file::{PENDING_TABLE_NAME, install_snapshot_table};
 pub use file::{load, save, save_ahead};

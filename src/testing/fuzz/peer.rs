@@ -97,7 +97,7 @@ fn snapshot(bytes: &[u8]) {
         used.transaction_view().aborted.within(Offset(0)..Offset(u64::MAX));
         used.forget_aborted(Offset(3));
         used.forget_idle(Timestamp(i64::MAX));
-        used.forget_oldest(Offset(3));
+        used.forget_oldest(Offset(3), 1);
         used.make_room();
         assert_eq!(ProducerTable::decode(&used.encode()), Ok(used), "valid after housekeeping");
         let state = snapshot_state(Offset(3), &table);

@@ -50,7 +50,7 @@ fn a_topic_comes_back_with_its_records_and_offsets_also_on_a_node_that_missed_ev
     succeed(&cluster, "produce orders r-3");
     cluster.stop_node(3);
 
-    assert!(succeed(&cluster, "topic delete orders --yes").contains("topic undelete orders"));
+    assert!(succeed(&cluster, "topic delete orders --yes").contains("purge_at_ms"));
     fail(&cluster, "topic describe orders", "there is no topic");
     succeed(&cluster, "topic create orders");
     succeed(&cluster, "produce orders r-new");
@@ -59,7 +59,7 @@ fn a_topic_comes_back_with_its_records_and_offsets_also_on_a_node_that_missed_ev
     succeed(&cluster, "topic delete orders --yes");
     succeed(&cluster, "topic undelete orders --as newer");
     assert_eq!(records(&cluster, "newer --group billing"), ["r-new"]);
-    assert!(succeed(&cluster, "topic undelete orders").contains("retention_age = 7d"));
+    assert!(succeed(&cluster, "topic undelete orders").contains(r#""retention_age":"7d""#));
     assert_eq!(records(&cluster, "orders --group billing"), ["r-3"]);
 
     succeed(&cluster, "topic delete orders --yes");
@@ -103,7 +103,7 @@ fn an_undelete_lets_no_record_expire_without_consent() {
     succeed(&cluster, "produce clicks r-1");
     succeed(&cluster, "topic delete clicks --yes");
     fail(&cluster, "topic undelete clicks", "1 partition would keep records for 9m");
-    assert!(succeed(&cluster, "topic undelete clicks --retention-age 1d").contains("= 1d"));
+    assert!(succeed(&cluster, "topic undelete clicks --retention-age 1d").contains(r#":"1d""#));
     assert_eq!(records(&cluster, "clicks"), ["r-1"]);
 }
 

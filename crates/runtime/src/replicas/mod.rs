@@ -126,7 +126,7 @@ struct SharedLocalReplicasState {
     /// The newest replica incarnation seen, as recorded in `replicas.json`. The lock is held during a change of
     /// replicas, so that changes run one after another.
     seen_incarnation: Arc<tokio::sync::Mutex<u32>>,
-    /// The replicas that were stopped for a change of their topic's name, and have not been started again.
+    /// The replicas that have stopped serving for a change of their topic's name, and have not been started again.
     renaming: parking_lot::Mutex<BTreeSet<ReplicaId>>,
     logger: Logger,
 }
@@ -302,7 +302,7 @@ impl Partitions {
                 }
             }
         }
-        renamed.iter().for_each(Rename::end_readers);
+        renamed.iter().for_each(|rename| self.begin_rename(rename));
         let dropped = self.drop_replicas(unlisted, catalogue).await;
         // Dropping replicas has just made room on a full disk.
         let raised = self.raise_format(format_of(catalogue.protocol)).await;

@@ -36,14 +36,16 @@ impl Rename {
         let to = ReplicaStartSpec { topic_partition, settings, ..from.2.plan.clone() };
         Self { from, to }
     }
-
-    /// Tells the replica's readers that the topic which they know is gone.
-    pub fn end_readers(&self) {
-        self.from.2.started().inspect(|it| it.handle.published().end_readers(Gone::Deleted));
-    }
 }
 
 impl Partitions {
+    /// Tells the replica's readers that the topic which they know is gone. From then on it must restart, whatever its name
+    /// turns out to be.
+    pub(super) fn begin_rename(&self, Rename { from: (.., local), .. }: &Rename) {
+        self.0.renaming.lock().insert(local.plan.replica_id);
+        local.started().inspect(|it| it.handle.published().end_readers(Gone::Deleted));
+    }
+
     pub(super) fn is_renaming(&self, local: &LocalReplica) -> bool {
         self.0.renaming.lock().contains(&local.plan.replica_id)
     }

@@ -6,9 +6,9 @@
 //! producers in the same order, that of their last batches in the log.
 
 use super::ProducerSequenceTracker;
-use super::retry_window::RetryWindow;
+use super::retry_window::{RETRY_AGE_MAX, RetryWindow};
 use duramen_hooks::{coverage_point, knob};
-use duramen_log::producers::PRODUCER_MEMORY_BYTES;
+use duramen_log::producers::{PRODUCER_MEMORY_BYTES, base_limit};
 use duramen_model::Offset;
 use duramen_model::memory::{MemoryCharge, MemoryPool};
 use std::collections::VecDeque;
@@ -19,6 +19,8 @@ pub(super) const AGE_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Replaces [`AGE_MAX`] while less than a quarter of the memory pool is free, to leave room for producers that may still
 /// retry. By default, Kafka's clients give up on a batch after at most five minutes.
 pub(super) const LOW_MEMORY_AGE_MAX: Duration = Duration::from_secs(10 * 60);
+/// The number of producers that a replica keeps even without memory, so that every partition accepts some.
+pub(super) const KEPT_MIN: usize = 8;
 /// The time between two steps, which is also the precision of ages.
 const STEP_INTERVAL: Duration = Duration::from_secs(60);
 /// The maximum number of producers that expire in one step.
@@ -35,6 +37,10 @@ pub(crate) struct ProducerExpiry {
     retry_window: RetryWindow,
     /// The offset from which on no producer is forgotten for lack of memory.
     protected_from: Option<Offset>,
+    /// The time at which the table was loaded, and its number of producers then.
+    loaded: Option<(Duration, usize)>,
+    /// The number of producers below which none is forgotten or rejected for lack of memory.
+    kept: usize,
 }
 
 impl ProducerExpiry {
@@ -45,6 +51,8 @@ impl ProducerExpiry {
             forgotten_before: Offset(0),
             retry_window: RetryWindow::default(),
             protected_from: None,
+            loaded: None,
+            kept: base_limit() as usize,
         }
     }
 
@@ -63,9 +71,15 @@ impl ProducerExpiry {
     ) {
         let recent_from = self.retry_window.advance(sequences.committed.applied_end(), now);
         self.protected_from = Some(recent_from);
+        let (loaded_at, loaded_count) =
+            *self.loaded.get_or_insert((now, sequences.committed.idempotent_count()));
+        // The loaded producers may be retrying because of this very restart, but their ages are not known. Forgetting them
+        // could store a batch twice, and protecting them would lock new producers out. So both get room for a while.
+        let room = if now < loaded_at + RETRY_AGE_MAX { 2 * loaded_count } else { 0 };
+        self.kept = room.max(KEPT_MIN).min(base_limit() as usize);
         let pool = self.memory.pool();
-        sequences.protects_oldest = is_leader
-            && sequences.committed.next_to_evict().is_some_and(|offset| offset >= recent_from);
+        let oldest = sequences.committed.next_to_evict(self.kept);
+        sequences.protects_oldest = is_leader && oldest.is_some_and(|offset| offset >= recent_from);
         let is_full = sequences.protects_oldest && pool.free_bytes() < PRODUCER_MEMORY_BYTES;
         if is_full && !sequences.rejects_new_producers {
             pool.count_shortage();
@@ -80,7 +94,7 @@ impl ProducerExpiry {
             let lacking_bytes = added_bytes.saturating_sub(self.memory.pool().free_bytes());
             let excess = lacking_bytes.div_ceil(PRODUCER_MEMORY_BYTES);
             let before = self.protected_from.unwrap_or(Offset(u64::MAX));
-            if self.forget(sequences, before, excess) > 0 {
+            if self.forget(sequences, before, self.kept, excess) > 0 {
                 self.memory.pool().count_shortage();
             }
         }
@@ -97,17 +111,27 @@ impl ProducerExpiry {
         if self.marks.back().is_none_or(|(end, _)| *end < applied) {
             self.marks.push_back((applied, now));
         }
-        let age_max = self.age_max();
+        let pool = self.memory.pool();
+        let (age_max, kept) = if pool.free_bytes() < pool.bytes_max() / 4 {
+            (LOW_MEMORY_AGE_MAX, KEPT_MIN.min(base_limit() as usize))
+        } else if sequences.committed.has_grown() {
+            let age =
+                knob!("producers.age", AGE_MAX, [Duration::from_secs(1), Duration::from_secs(8)]);
+            (age, base_limit() as usize)
+        } else {
+            // Nothing expires, and only the marks that a shortage would need are kept.
+            (LOW_MEMORY_AGE_MAX, usize::MAX)
+        };
         let old_marks = self.marks.partition_point(|(_, at)| now.saturating_sub(*at) >= age_max);
         let mut expired = 0;
         if old_marks > 0 {
             self.marks.drain(..old_marks - 1);
             let (before, _) = self.marks[0];
-            expired = self.forget(sequences, before, STEP_PRODUCERS_MAX);
+            expired = self.forget(sequences, before, kept, STEP_PRODUCERS_MAX);
             coverage_point!("producers.expired", expired > 0);
         }
         self.charge(sequences);
-        if !sequences.committed.has_grown() {
+        if !Self::has_work(sequences) {
             self.marks = VecDeque::new();
             return None;
         }
@@ -118,24 +142,23 @@ impl ProducerExpiry {
         })
     }
 
-    fn age_max(&self) -> Duration {
-        let pool = self.memory.pool();
-        if pool.free_bytes() < pool.bytes_max() / 4 {
-            return LOW_MEMORY_AGE_MAX;
-        }
-        knob!("producers.age", AGE_MAX, [Duration::from_secs(1), Duration::from_secs(8)])
+    /// Returns whether any producer could expire, if only for lack of memory.
+    pub fn has_work(sequences: &ProducerSequenceTracker) -> bool {
+        sequences.committed.idempotent_count() > KEPT_MIN.min(base_limit() as usize)
     }
 
-    /// Forgets up to `count_max` producers whose last batches begin below `before`, and returns their number.
+    /// Forgets up to `count_max` producers whose last batches begin below `before`, but leaves `kept`. Returns their
+    /// number.
     fn forget(
         &mut self,
         sequences: &mut ProducerSequenceTracker,
         before: Offset,
+        kept: usize,
         count_max: usize,
     ) -> usize {
         let mut count = 0;
         while count < count_max
-            && let Some(offset) = sequences.committed.forget_oldest(before)
+            && let Some(offset) = sequences.committed.forget_oldest(before, kept)
         {
             self.forgotten_before = self.forgotten_before.max(offset.next());
             count += 1;

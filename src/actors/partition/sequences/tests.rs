@@ -1,6 +1,6 @@
 //! Tests of the rules for sequence numbers.
 
-use super::expiry::{AGE_MAX, LOW_MEMORY_AGE_MAX, STEP_PRODUCERS_MAX};
+use super::expiry::{AGE_MAX, KEPT_MIN, LOW_MEMORY_AGE_MAX, STEP_PRODUCERS_MAX};
 use super::retry_window::RETRY_AGE_MAX;
 use super::saving::SAVE_EMPTY_AFTER;
 use super::*;
@@ -194,7 +194,9 @@ fn producers_expire_after_a_day_in_bounded_steps_except_for_the_most_recent() {
     assert!(!remembers(&sequences, 0));
 
     sequences.take_unsaved();
-    assert_eq!(expiry.step(&mut sequences, AGE_MAX * 2), None);
+    for days in [2, 3] {
+        expiry.step(&mut sequences, AGE_MAX * days);
+    }
     assert_eq!(pool.used_bytes(), 1000 * PRODUCER_MEMORY_BYTES);
     assert_eq!(sequences.take_unsaved().unwrap().1.len(), 1000, "the file shrinks too");
 }
@@ -212,7 +214,42 @@ fn a_table_stays_within_its_memory_pool_and_then_expires_sooner() {
     assert_eq!([9, 10].map(|id| remembers(&sequences, id)), [false, true]);
     expiry.step(&mut sequences, Duration::ZERO);
     expiry.step(&mut sequences, LOW_MEMORY_AGE_MAX);
-    assert_eq!(sequences.committed.len(), 1000);
+    assert_eq!(sequences.committed.len(), KEPT_MIN);
+    assert_eq!(expiry.step(&mut sequences, AGE_MAX), None);
+}
+
+#[test]
+fn many_small_tables_share_the_pool_and_idle_ones_give_way() {
+    let pool = MemoryPool::new(500 * PRODUCER_MEMORY_BYTES);
+    let [mut idle, mut busy] =
+        [(); 2].map(|()| (ProducerExpiry::new(&pool), ProducerSequenceTracker::default()));
+    let add = |(expiry, sequences): &mut (ProducerExpiry, ProducerSequenceTracker), count, now| {
+        for count in [0, count, 0] {
+            add_producers(sequences, count);
+            expiry.protect_retries(sequences, true, now);
+            expiry.charge(sequences);
+        }
+        expiry.step(sequences, now);
+        !sequences.rejects_new_producers
+    };
+    assert!(add(&mut idle, 450, Duration::ZERO));
+    assert!(!add(&mut busy, 50, Duration::ZERO), "all of them may still retry");
+    assert!(add(&mut busy, 10, RETRY_AGE_MAX));
+    assert_eq!((pool.free_bytes(), busy.1.committed.len()), (0, 50));
+    add(&mut idle, 0, LOW_MEMORY_AGE_MAX);
+    assert_eq!(pool.used_bytes(), (50 + KEPT_MIN) * PRODUCER_MEMORY_BYTES);
+}
+
+#[test]
+fn a_restart_without_memory_neither_forgets_producers_nor_locks_new_ones_out() {
+    let mut expiry = ProducerExpiry::new(&MemoryPool::new(0));
+    let mut sequences = ProducerSequenceTracker::default();
+    for count in [100, 99, 0] {
+        add_producers(&mut sequences, count);
+        expiry.protect_retries(&mut sequences, true, Duration::ZERO);
+        expiry.charge(&mut sequences);
+    }
+    assert!(remembers(&sequences, 0) && !sequences.rejects_new_producers);
 }
 
 #[test]
