@@ -112,6 +112,11 @@ fn admin() -> Vec<Said> {
         ("/duramen.v1.Admin/AlterTopic", alter.encode_to_vec()),
         ("/duramen.v1.Admin/DeleteTopic", pb::DeleteTopicRequest { name: name() }.encode_to_vec()),
         (
+            "/duramen.v1.Admin/UndeleteTopic",
+            pb::UndeleteTopicRequest { name: name(), retention_age: name(), ..Default::default() }
+                .encode_to_vec(),
+        ),
+        (
             "/duramen.v1.Admin/DescribeTopic",
             pb::DescribeTopicRequest { name: name() }.encode_to_vec(),
         ),

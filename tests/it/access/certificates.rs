@@ -83,6 +83,8 @@ fn lacking(path: &str) -> String {
         ("duramen.v1.Placement", _) => of("admin", "*"),
         ("duramen.v1.Admin", "ListQuotas") => of("describe", "*"),
         ("duramen.v1.Admin", "ListServices") => of("describe", "_services"),
+        ("duramen.v1.Admin", "PurgeTopic") => of("delete", "other"),
+        ("duramen.v1.Admin", "UndeleteTopic") => of("consume", "other"),
         ("duramen.v1.Admin", "AlterTopic") => of("alter", "the settings of other"),
         ("duramen.v1.Admin", method) if !raw::is_for_nodes(path) => match method.strip_suffix("Topic") {
             Some(action) => of(&action.to_lowercase(), "other"),
@@ -172,6 +174,7 @@ fn every_method_judges_its_client_at_a_follower_and_at_a_node_without_a_replica(
     let destructive = [
         "/duramen.v1.Groups/DeleteGroup",
         "/duramen.v1.Admin/DeleteTopic",
+        "/duramen.v1.Admin/PurgeTopic",
         "/duramen.v1.Admin/LeaveNode",
     ];
     for node in nodes {
