@@ -38,6 +38,7 @@ fn add(catalogue: &mut Catalogue, name: &str, partitions: u32) {
         settings: TopicSettings::default(),
         resized: None,
         deletion: None,
+        undeleted_at: None,
     };
     catalogue.topics.insert(TopicName::new(name).unwrap(), topic);
 }

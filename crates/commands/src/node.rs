@@ -49,6 +49,8 @@ enum NodeCommand {
     /// Reassign the replicas of a dead node to another node.
     Replace(NodeReplaceArgs),
     /// Remove a dead node at once, before its replicas are copied elsewhere.
+    ///
+    /// Deleted topics that have no majority without the node are purged.
     Remove(NodeRemoveArgs),
 }
 

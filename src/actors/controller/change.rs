@@ -293,7 +293,8 @@ impl Control {
     ) -> Result<Vec<ForwardedCommandResponse>, ControlError> {
         let catalogue = self.catalogue();
         for command in &mut commands {
-            if let Command::DeleteTopicById { at, .. } = command {
+            if let Command::DeleteTopicById { at, .. } | Command::UndeleteTopic { at, .. } = command
+            {
                 *at = self.0.parts.clock.wall();
             }
         }

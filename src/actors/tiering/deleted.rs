@@ -115,6 +115,7 @@ mod tests {
             partitions: Vec::new(),
             resized: None,
             deletion: None,
+            undeleted_at: None,
         };
         let topics = [(TopicName::new("t").unwrap(), live)].into_iter().collect();
         let catalogue = Catalogue { last_topic: 10, topics, ..Catalogue::default() };

@@ -125,6 +125,30 @@ fn retention_waits_while_a_topic_is_deleted() {
 }
 
 #[test]
+fn tombstones_get_their_whole_retention_again() {
+    let cluster = with_grace(1, "1h");
+    let has_tombstone = |name: &str| {
+        succeed(&cluster, &format!("topic compact {name}"));
+        succeed(&cluster, &format!("consume {name} --format json")).contains("gone")
+    };
+    for name in ["deleted", "witness"] {
+        let settings = "--set cleanup=compact --set key_index=true --set delete.retention.ms=5000";
+        succeed(&cluster, &format!("topic create {name} {settings}"));
+        for line in ["put _ gone 1", "delete _ gone", "put _ other 1", "topic compact _"] {
+            succeed(&cluster, &line.replace('_', name));
+        }
+        if name == "deleted" {
+            succeed(&cluster, "topic delete deleted --yes");
+        }
+    }
+    until("the younger tombstone expires", || !has_tombstone("witness"));
+    let began = std::time::Instant::now();
+    succeed(&cluster, "topic undelete deleted");
+    until("the older tombstone expires", || !has_tombstone("deleted"));
+    assert!(began.elapsed().as_secs() >= 5);
+}
+
+#[test]
 fn a_rename_that_a_crash_has_interrupted_loses_nothing() {
     let mut cluster = with_grace(1, "1h");
     succeed(&cluster, "topic create orders");

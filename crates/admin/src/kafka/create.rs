@@ -5,6 +5,7 @@ use super::topics::{
     Deadline, NAMED_TWICE, check_may_change, check_trial, deadline_of, topic_error_to_kafka,
     until_current,
 };
+use duramen_api::confirmed_catalogue::{CONFIRM_TIMEOUT, ConfirmedCatalogue};
 use duramen_api::control::ControlError;
 use duramen_cluster::peers::router::change_concurrently;
 use duramen_frontends::kafka::admin::{Code, KafkaError, KafkaSession, code_and_text};
@@ -136,7 +137,13 @@ async fn create_one(
 ) -> Result<NewTopicSummary, KafkaError> {
     let name = check_may_change(session, Action::Create, &request.name)?;
     until_current_within(session, deadline).await?;
-    let catalogue = session.app.control.catalogue_with_hidden();
+    let control = &*session.app.control;
+    // The topic may just have been deleted through another node. Without a controller, it cannot have been.
+    if control.catalogue_with_hidden().topics.contains_key(&name) {
+        let time = deadline.time_remaining().min(CONFIRM_TIMEOUT) / 2;
+        let _ = ConfirmedCatalogue::wait_within(control, time).await;
+    }
+    let catalogue = control.catalogue_with_hidden();
     let limits = &session.app.limits;
     let unused = catalogue.check_not_restoring(&name, RejectionKind::Exists);
     unused.map_err(|error| (Code::TopicAlreadyExists, error.message))?;

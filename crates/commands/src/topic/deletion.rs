@@ -10,6 +10,7 @@ use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{DetailedReason, Timestamp, format_duration};
 use serde_json::json;
 use std::time::Duration;
+use tonic::Code;
 
 #[derive(Debug, Args)]
 pub(super) struct TopicDeleteArgs {
@@ -105,6 +106,9 @@ pub(super) fn undelete(args: TopicUndeleteArgs) -> Result<(), Failure> {
             confirm_expiry(preview, &name)?;
             undelete(pb::UndeleteTopicRequest { force: true, ..request })
         }
+        Err(taken) if taken.refusal.as_ref().is_some_and(|it| it.code == Code::AlreadyExists) => {
+            Err(taken.advice("`duramen topic list --deleted` shows the deleted topics' ids"))
+        }
         undeleted => undeleted,
     }?;
     if topic.name != name {
@@ -117,7 +121,7 @@ pub(super) fn undelete(args: TopicUndeleteArgs) -> Result<(), Failure> {
 /// Shows which records would expire, and asks at a terminal. A script must pass `--yes`.
 fn confirm_expiry(preview: Failure, name: &str) -> Result<(), Failure> {
     let losses = preview.refusal.map_or(preview.error, |refusal| refusal.message);
-    let advice = "to keep them, add a longer --retention-age";
+    let advice = "to keep them, add a longer --retention-age, or start the nodes that are down";
     if UserConfirmation::without_asking(false).is_some() {
         return Err(Failure::new(FailureClass::BadInput, format!("{name} was not undeleted"))
             .cause(losses)

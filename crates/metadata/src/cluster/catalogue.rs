@@ -16,7 +16,7 @@ use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_model::DirectoryToken;
 use duramen_model::{
     Feature, GroupId, NodeId, NodeNames, NodeNotFound, Offset, PREVIOUS_PROTOCOL, ReplicaId,
-    TERM_STEP, Term, TopicId, TopicName, find_node,
+    TERM_STEP, Term, Timestamp, TopicId, TopicName, find_node,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -125,6 +125,9 @@ pub struct Topic {
     /// Set while the topic is deleted, but can still be undeleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deletion: Option<Deletion>,
+    /// The time of the topic's last undelete. Its consumers get the whole retention of tombstones from then on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undeleted_at: Option<Timestamp>,
 }
 
 /// The setting that marks a topic as internal. Its value names the service that keeps its state there. No topic names

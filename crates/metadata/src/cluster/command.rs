@@ -97,6 +97,8 @@ pub enum Command {
         to: TopicName,
         /// Replaces the topic's setting of this name.
         retention_age: Option<String>,
+        /// The controller's leader fills it in.
+        at: Timestamp,
     },
     /// Deletes the records before a given offset in each of the listed partitions, in whichever topic has the name
     /// when the command is applied. Use [`Command::DeleteRecordsById`] if the cluster's protocol supports it.

@@ -213,6 +213,7 @@ impl Catalogue {
         id: TopicId,
         to: &TopicName,
         retention_age: Option<&str>,
+        now: Timestamp,
     ) -> Result<Outcome, Rejection> {
         if self.topic_name(id) == Some(to) {
             return Ok(Outcome::Done);
@@ -229,13 +230,14 @@ impl Catalogue {
         self.check_not_restoring(to, RejectionKind::Exists)?;
         if self.topics.contains_key(to) {
             return Err(exists(format!(
-                "another topic has the name {to}: delete that one first, or run `duramen topic \
-                 undelete {name} --as OTHER-NAME`, which restores no committed offsets"
+                "another topic has the name {to}: choose a free one with --as, which restores no \
+                 committed offsets; or, if that topic can go, delete it, and repeat this with --id {}",
+                id.0
             )));
         }
         super::check::check_topic_settings(&retention_change(retention_age), true, self.protocol)?;
         settings.check_together(Some(&topic.settings), self.protocol)?;
-        let topic = Topic { settings, deletion: None, ..topic.clone() };
+        let topic = Topic { settings, deletion: None, undeleted_at: Some(now), ..topic.clone() };
         self.count_rename();
         self.topics.remove(&TopicName::of_deleted(id));
         self.topics.insert(to.clone(), topic);

@@ -207,12 +207,16 @@ impl Catalogue {
             Command::PurgeTopic { name, id } => {
                 self.check_deletion(name, self.topics.by_id(*id).map(|(_, topic)| topic))
             }
-            Command::UndeleteTopic { name, id, to, retention_age } => {
+            Command::UndeleteTopic { name, id, to, retention_age, .. } => {
                 let undeleted = self.undeleted(name, *id, retention_age.as_deref());
                 let Some((topic, settings)) = undeleted.filter(|_| !self.topics.contains_key(to))
                 else {
                     return Ok(());
                 };
+                // Otherwise whoever may read a protected topic could move it away, and purge it there.
+                if self.check_deletion(to, Some(topic)).is_ok() {
+                    self.check_deletion(name, Some(topic))?;
+                }
                 // Under its own name, the topic need not meet limits that it did not meet before.
                 let before = if to == name { Shape::of(topic) } else { Shape::NONE };
                 let after = Shape::of(&Topic { settings, ..topic.clone() });

@@ -356,7 +356,15 @@ mod tests {
         let setting = [INTERNAL, RESTORING, "cleanup", "plugins"][chance.below(4) as usize];
         let settings = TopicSettings([(setting.into(), "compact".into())].into());
         let partitions = (0..=chance.below(3)).map(|_| draw_placement(chance)).collect();
-        Topic { id, replication_factor: 3, settings, partitions, resized: None, deletion: None }
+        Topic {
+            id,
+            replication_factor: 3,
+            settings,
+            partitions,
+            resized: None,
+            deletion: None,
+            undeleted_at: None,
+        }
     }
 
     #[test]

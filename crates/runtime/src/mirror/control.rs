@@ -73,6 +73,7 @@ impl ReadOnlyMirrorCatalogue {
             partitions: (0..partitions).map(placement).collect(),
             resized: None,
             deletion: None,
+            undeleted_at: None,
         };
         Catalogue {
             cluster_id: source.cluster_id.clone(),

@@ -51,6 +51,7 @@ mod tests {
                 partitions: vec![Placement::default()],
                 resized: None,
                 deletion: None,
+                undeleted_at: None,
             };
             (TopicName::new(&format!("t{name}")).unwrap(), topic)
         });

@@ -102,11 +102,26 @@ async fn send_expiry_limits(
     for (number, replica, replicas) in requesters {
         let first = reports.partition_point(|one| one.partition < number);
         let same = reports[first..].iter().take_while(|one| one.partition == number);
-        let limit =
-            strictest_limit(catalogue, same.filter(|one| one.node != replica.plan.me.node().0));
+        let others = same.filter(|one| one.node != replica.plan.me.node().0);
+        let limit = limit_after_undelete(topic, &replica)
+            .unwrap_or_else(|| strictest_limit(catalogue, others));
         // The response may be lost if the log actor is down. The actor then repeats its request after it restarts.
         replica.handle.published().history().send_event(Event::ExpiryAllowed(limit, replicas));
     }
+}
+
+/// Keeps all tombstones for their whole retention after an undelete, because nobody could read them before it.
+fn limit_after_undelete(
+    topic: &Topic,
+    replica: &RunningReplica,
+) -> Option<TombstoneExpiryOffsetLimit> {
+    let elapsed_ms = replica.plan.clock.wall().0.saturating_sub(topic.undeleted_at?.0);
+    let retention = replica.plan.config().rules.tombstone_retention;
+    (Duration::from_millis(elapsed_ms.max(0).unsigned_abs()) < retention).then(|| {
+        TombstoneExpiryOffsetLimit::not_yet(
+            "the topic was undeleted less than delete.retention.ms ago",
+        )
+    })
 }
 
 /// Returns the strictest limit on tombstone expiry that the other replicas report. If a replica has not reported its

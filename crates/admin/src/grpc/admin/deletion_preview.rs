@@ -98,7 +98,7 @@ impl AdminService {
         if losses.is_empty() {
             return Ok(());
         }
-        let message = format!("records of {name} would expire at once: {}", losses.join("; "));
+        let message = format!("records of {name} may expire at once: {}", losses.join("; "));
         Err(Refusal::failed_precondition(message)
             .with_detailed_reason(DetailedReason::DeletesRecords))
     }

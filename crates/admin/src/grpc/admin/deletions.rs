@@ -9,8 +9,8 @@ use duramen_cluster::refusal::Refusal;
 use duramen_frontends::grpc::{GrpcResult, deadline};
 use duramen_metadata::access::{ANYONE, Action};
 use duramen_metadata::cluster::options::OptionChange;
-use duramen_metadata::cluster::{Catalogue, Command, Deletion, EarlyPurge, Topic};
-use duramen_model::{DetailedReason, Feature, TopicId, TopicName};
+use duramen_metadata::cluster::{Catalogue, Command, Deletion, EarlyPurge, PurgeCause, Topic};
+use duramen_model::{DetailedReason, Feature, NodeId, Timestamp, TopicId, TopicName};
 use duramen_net::authenticator::CallerAuthorizer;
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -93,7 +93,8 @@ pub(super) async fn undelete(
     let catalogue = confirmed(admin, &caller.metadata).await?;
     let found = deleted_named(&catalogue, &name, args.id).next_back();
     let id = found.ok_or_else(|| not_deleted(&catalogue, &name, args.id))?.0.id;
-    let command = Command::UndeleteTopic { name, id, to: to.clone(), retention_age };
+    let at = Timestamp::default();
+    let command = Command::UndeleteTopic { name, id, to: to.clone(), retention_age, at };
     // The trial comes first, so that nobody is asked to confirm what would be rejected.
     let mut after = Catalogue::clone(&catalogue);
     after.apply(&command).map_err(|rejection| Refusal::from(ControlError::Rejected(rejection)))?;
@@ -197,4 +198,13 @@ fn describe(topic: TopicId, deletion: &Deletion) -> pb::DeletedTopic {
         purge_at_ms: deletion.purge_at.0,
         ..pb::DeletedTopic::default()
     }
+}
+
+/// Returns a warning for each deleted topic that the removal of `node` has purged.
+pub(super) fn purged_with(catalogue: &Catalogue, node: NodeId) -> impl Iterator<Item = String> {
+    let purges = catalogue.deletions.early_purges.iter();
+    purges.filter(move |purge| purge.cause == PurgeCause::NodeRemoved(node)).map(|purge| {
+        let cause = catalogue.describe_purge_cause(purge.cause);
+        format!("the deleted topic {} was purged, because {cause}", purge.deletion.name)
+    })
 }

@@ -469,6 +469,7 @@ impl pb::admin_server::Admin for AdminService {
             ));
         }
         self.change(&caller, Command::Remove { node }).await?;
+        warnings.extend(deletions::purged_with(&self.view.control.catalogue(), node));
         let message = format!("{name} is no longer a member");
         Ok(Response::new(pb::NodeActionResponse { node: node.0, message, warnings }))
     }

@@ -95,8 +95,8 @@ impl Catalogue {
                 self.purge_deleted(*number, *cause);
                 Ok(Outcome::Done)
             }
-            Command::UndeleteTopic { name, id, to, retention_age } => {
-                self.undelete_topic(name, *id, to, retention_age.as_deref())
+            Command::UndeleteTopic { name, id, to, retention_age, at } => {
+                self.undelete_topic(name, *id, to, retention_age.as_deref(), *at)
             }
             Command::DeleteRecords { name, before } => self.delete_records(name, before),
             Command::DeleteRecordsById { name, id, before } => {

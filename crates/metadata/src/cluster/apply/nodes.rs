@@ -46,6 +46,7 @@ impl Catalogue {
             partitions: vec![Placement { replicas: vec![replica], ..Placement::default() }],
             resized: None,
             deletion: None,
+            undeleted_at: None,
         };
         let name = TopicName::new(FIRST_TOPIC).expect("the first topic's name is valid");
         self.topics.insert(name, topic);

@@ -65,6 +65,7 @@ impl Catalogue {
             partitions: Vec::new(),
             resized: None,
             deletion: None,
+            undeleted_at: None,
         })
     }
 

@@ -32,7 +32,8 @@ fn create_and_delete(catalogue: &mut Catalogue, name: &str, partitions: u32) -> 
 }
 
 fn undelete(name: &str, id: TopicId, to: &str) -> Command {
-    Command::UndeleteTopic { name: topic(name), id, to: topic(to), retention_age: None }
+    let at = Timestamp(5);
+    Command::UndeleteTopic { name: topic(name), id, to: topic(to), retention_age: None, at }
 }
 
 fn deleted(catalogue: &Catalogue) -> Vec<&str> {
@@ -43,7 +44,7 @@ fn deleted(catalogue: &Catalogue) -> Vec<&str> {
 fn a_topic_comes_back_unchanged_if_its_name_is_free() {
     let mut catalogue = with_grace(founded());
     catalogue.apply(&create("a", 2, 1)).unwrap();
-    let before = catalogue.topics["a"].clone();
+    let before = Topic { undeleted_at: Some(Timestamp(5)), ..catalogue.topics["a"].clone() };
     let id = delete(&mut catalogue, "a");
     catalogue.apply(&create("a", 1, 1)).unwrap();
     assert_eq!(catalogue.apply(&undelete("a", id, "a")).unwrap_err().kind, RejectionKind::Exists);
@@ -144,7 +145,10 @@ fn limits_count_a_topic_only_while_it_is_live() {
     catalogue.apply(&create("a2", 1, 1)).unwrap();
     catalogue.apply(&undelete("a1", id, "a1")).unwrap_err();
     catalogue.apply(&Command::PurgeTopic { name: topic("a1"), id }).unwrap_err();
-    catalogue.apply(&undelete("a1", id, "b")).unwrap();
+    let moved = catalogue.apply(&undelete("a1", id, "b")).unwrap_err();
+    assert!(moved.message.contains("protected against deletion"), "{moved}");
+    catalogue.topics.remove("a2");
+    catalogue.apply(&undelete("a1", id, "a3")).unwrap();
 }
 
 #[test]

@@ -336,7 +336,20 @@ impl LocalGroupCoordinators {
             let coordinator = this.started_host_of(&group).await?;
             // Confirm the catalogue before fetching committed offsets, because a topic may just have been recreated. If
             // the controller is unavailable, proceed anyway, since topics cannot be recreated without it.
-            if matches!(request, GroupRequest::Fetch(Some(_))) {
+            // A fetch of all offsets would lack those of a topic that has just been undeleted.
+            let may_lack_topic = || {
+                matches!(confirmation, LeadershipCheckMode::Needed)
+                    && this
+                        .0
+                        .topics
+                        .control()
+                        .catalogue_with_hidden()
+                        .deleted_topics()
+                        .next()
+                        .is_some()
+            };
+            if matches!(&request, GroupRequest::Fetch(named) if named.is_some() || may_lack_topic())
+            {
                 let _ =
                     ConfirmedCatalogue::wait_within(this.0.topics.control(), LOADING_TIMEOUT).await;
             }
