@@ -70,8 +70,12 @@ impl BulkLoad {
             _ = join_all(light.iter().map(Producer::keep_probing)) => unreachable!("probes never end"),
         };
         // A leader that has stepped down counts as deposed only once it has a successor.
-        cluster.until_whole().await;
-        let deposed = &deposed_leaders() - &deposed_before;
+        let topics = cluster.until_whole().await.topics;
+        let mut deposed = &deposed_leaders() - &deposed_before;
+        // A topic that was deleted just before restarts its replicas under another name.
+        deposed.retain(|(group, _)| {
+            group.partition().is_none_or(|(id, _)| topics.iter().any(|topic| topic.id == id.0))
+        });
         if !deposed.is_empty() {
             story::broken(STABLE_LEADERS, format!("these terms have ended: {deposed:?}"));
         }

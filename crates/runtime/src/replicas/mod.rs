@@ -164,7 +164,7 @@ impl Partitions {
 
     /// Starts and registers the replicas that `replicas.json` lists. Blocks on disk I/O.
     fn start_listed(&self, record: &Replicas) {
-        let SharedLocalReplicasState { context, data_dir, parent, registry, .. } = &*self.0;
+        let SharedLocalReplicasState { context, data_dir, registry, .. } = &*self.0;
         let mut recovered = Vec::new();
         for known in &record.replicas {
             let plan = plan_of(known);
@@ -175,7 +175,7 @@ impl Partitions {
             {
                 continue;
             }
-            recovered.push((known.topic.clone(), known.partition, recover(parent, context, plan)));
+            recovered.push((known.topic.clone(), known.partition, self.recover_listed(plan)));
         }
         registry.put(recovered);
     }

@@ -5,6 +5,7 @@ use super::partition::{ReplicaStartSpec, RunningReplica};
 use super::shards::ReplicaShard;
 use arc_swap::ArcSwap;
 use duramen_actors::handle::PartitionHandle;
+use duramen_api::image::ClusterImage;
 use duramen_api::partition::{Partition as PartitionObject, PartitionState};
 use duramen_hooks::knob;
 use duramen_metadata::cluster::INTERNAL;
@@ -83,6 +84,18 @@ impl LocalReplica {
             || self.plan.topic_partition.as_ref().is_some_and(|(topic, _)| topic.is_of_deleted())
     }
 
+    /// Returns whether clients may use the replica under its name. Replicas follow the catalogue with a delay, in which the
+    /// name may belong to another topic already, or to none.
+    pub fn serves_clients(&self, image: &ClusterImage) -> bool {
+        let has_lost_name = || {
+            let (name, _) = self.plan.topic_partition.as_ref()?;
+            let (id, _) = self.plan.group.partition()?;
+            let topics = &image.with_hidden().topics;
+            Some(topics.get(name).map_or_else(|| topics.by_id(id).is_some(), |it| it.id != id))
+        };
+        !(self.is_hidden() || image.has_loaded() && has_lost_name() == Some(true))
+    }
+
     /// Returns whether the replica is recovering or restarting, and can be expected to serve soon. A replica that waits
     /// for free file descriptors or disk space does not count, because that wait can be long.
     pub fn is_about_to_serve(&self) -> bool {
@@ -141,16 +154,17 @@ impl LocalReplicaRegistry {
         local.started().map(|started| started.handle.clone())
     }
 
-    /// Like [`LocalReplicaRegistry::get`], but for clients' requests. Internal topics are read-only, and topics that
-    /// are being restored are hidden. If the whole node is read-only, `read_only` gives the reason.
+    /// Like [`LocalReplicaRegistry::get`], but for clients' requests. Internal topics are read-only, and the
+    /// replica must [serve clients](LocalReplica::serves_clients). If the whole node is read-only, `read_only` gives the reason.
     pub fn get_for_clients(
         &self,
         topic: &str,
         partition: u32,
+        image: &ClusterImage,
         read_only: Option<&Arc<str>>,
     ) -> Option<PartitionObject> {
         let table = self.0.table.load();
-        let local = table.get(topic)?.get(&partition).filter(|local| !local.is_hidden())?;
+        let local = table.get(topic)?.get(&partition).filter(|it| it.serves_clients(image))?;
         let started = local.started()?;
         let reason = match read_only {
             Some(reason) => Arc::clone(reason),

@@ -18,10 +18,11 @@ use duramen_log::Priority;
 use duramen_metadata::cluster::TopicSettings;
 use duramen_model::TopicName;
 use duramen_ops::data_dir::{ReplicasChange, remove_empty};
-use slog::{info, warn};
+use slog::info;
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use tokio::sync::OwnedMutexGuard;
 
 /// A replica, and the plan with which it starts again.
@@ -48,6 +49,20 @@ impl Partitions {
 
     pub(super) fn is_renaming(&self, local: &LocalReplica) -> bool {
         self.0.renaming.lock().contains(&local.plan.replica_id)
+    }
+
+    /// Starts a replica that `replicas.json` lists. If its files cannot be fetched from the hidden directory, it waits
+    /// for the next reconciliation. Blocks on disk I/O.
+    pub(super) fn recover_listed(&self, plan: ReplicaStartSpec) -> Arc<LocalReplica> {
+        let SharedLocalReplicasState { context, parent, renaming, .. } = &*self.0;
+        let Err(error) = bring_back(&plan, context) else {
+            renaming.lock().remove(&plan.replica_id);
+            return slots::recover(parent, context, plan);
+        };
+        renaming.lock().insert(plan.replica_id);
+        let reason =
+            format!("its files have yet to be moved, which the node keeps trying: {error}");
+        slots::absent(parent, context, plan, reason)
     }
 
     /// Restarts replicas under their new names. All are hidden first, because one may get the name of another.
@@ -96,7 +111,7 @@ impl Partitions {
 
     /// Blocks on disk I/O.
     fn move_closed(&self, renames: Vec<Rename>) -> Result<(), ReconcileError> {
-        let SharedLocalReplicasState { context, data_dir, parent, registry, .. } = &*self.0;
+        let SharedLocalReplicasState { context, data_dir, registry, .. } = &*self.0;
         let Some(first) = renames.first().map(|it| it.to.name()) else { return Ok(()) };
         let failed = |source| ReconcileError::Directory { replica: first.clone(), source };
         let directory = |plan: &ReplicaStartSpec| plan.directory(&context.settings);
@@ -121,11 +136,10 @@ impl Partitions {
             .using_ballast(Priority::Freeing, || data_dir.change_replicas(change.clone()))?;
         coverage_point!("replicas.recorded-before-shown", !shown.is_empty());
         let arriving = shown.iter().map(|it| (it, directory(&hidden(it)), directory(it)));
-        // The registry must follow the record whatever happens. `recover` tries again for each replica.
-        if let Err(error) = move_directories(&arriving.collect::<Vec<_>>(), context) {
-            warn!(self.0.logger, "the files of an undeleted topic were not moved";
-                "partition" => &first, "error" => %error);
-        }
+        let arriving: Vec<_> = arriving.collect();
+        // The registry must follow the record even if this fails.
+        let show = || move_directories(&arriving, context);
+        let outcome = context.space.using_ballast(Priority::Freeing, show).map_err(failed);
         let emptied: BTreeSet<_> =
             old.iter().filter_map(|it| topic_directory(it, context)).collect();
         emptied.iter().for_each(|directory| remove_empty(directory));
@@ -134,19 +148,16 @@ impl Partitions {
             info!(self.0.logger, "a replica was deleted or undeleted"; "partition" => new.name(),
                 "was" => old.name());
             let Some((topic, partition)) = new.topic_partition.clone() else { continue };
-            started.push((topic, partition, slots::recover(parent, context, new)));
+            started.push((topic, partition, self.recover_listed(new)));
         }
         registry.remove_replicas(&gone.collect::<Vec<_>>());
-        let mut renaming = self.0.renaming.lock();
-        old.iter().for_each(|plan| _ = renaming.remove(&plan.replica_id));
-        drop(renaming);
         registry.put(started);
-        Ok(())
+        outcome
     }
 }
 
 /// Moves a replica's files from the hidden directory to its own, if a rename has left them there. Blocks on disk I/O.
-pub(super) fn bring_back(plan: &ReplicaStartSpec, context: &SharedReplicaDeps) -> io::Result<()> {
+fn bring_back(plan: &ReplicaStartSpec, context: &SharedReplicaDeps) -> io::Result<()> {
     let from = hidden(plan).directory(&context.settings);
     let own = ReplicaIdentityFile::new(plan.group, plan.replica_id);
     if !is_hidden(plan) && ReplicaIdentityFile::read(&*context.disk, &from)? == Some(own) {

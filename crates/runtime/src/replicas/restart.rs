@@ -1,6 +1,6 @@
 //! Stops a replica for a change to its files, and starts it again.
 
-use super::{Partitions, ReconcileError, SharedLocalReplicasState, slots};
+use super::{Partitions, ReconcileError, SharedLocalReplicasState};
 use crate::tree::task::blocking;
 use duramen_model::TopicName;
 use std::path::Path;
@@ -22,9 +22,9 @@ impl Partitions {
         let (topic, _, local) = entry;
         let partitions = self.clone();
         let restarted = blocking(move || {
-            let SharedLocalReplicasState { parent, context, registry, .. } = &*partitions.0;
+            let SharedLocalReplicasState { context, registry, .. } = &*partitions.0;
             let changed = change(&local.plan.directory(&context.settings));
-            let restarted = slots::recover(parent, context, local.plan.clone());
+            let restarted = partitions.recover_listed(local.plan.clone());
             registry.put(vec![(topic, partition, restarted)]);
             // The thread holds the lock, because it keeps running if the caller is restarted.
             drop(lock);

@@ -2,7 +2,7 @@
 
 use super::files::{self, ReplicaIdentityFile};
 use super::partition::{ReplicaStartSpec, RunningReplica, SharedReplicaDeps};
-use super::{LocalReplica, RunningOrAbsentReplica, renames, retained};
+use super::{LocalReplica, RunningOrAbsentReplica, retained};
 use crate::tree::supervisor;
 use duramen_actors::placeholder::{self, ReplicaPlaceholderActor};
 use duramen_supervision::{ActorThread, Exhausted, Strategy, Supervisor};
@@ -20,13 +20,8 @@ pub(super) fn recover(
 ) -> Arc<LocalReplica> {
     let directory = plan.directory(&context.settings);
     let wanted = ReplicaIdentityFile::new(plan.group, plan.replica_id);
-    let read = || ReplicaIdentityFile::read(&*context.disk, &directory);
     let links = files::reject_symlinks(&context.settings.data_dir, &directory);
-    let mark = links.and_then(|()| match read()? {
-        None => renames::bring_back(&plan, context).and_then(|()| read()),
-        mark => Ok(mark),
-    });
-    let reason = match mark {
+    let reason = match links.and_then(|()| ReplicaIdentityFile::read(&*context.disk, &directory)) {
         Ok(Some(mark)) if mark == wanted => return start(parent, context, plan),
         Ok(Some(_)) => format!(
             "{} holds the files of another replica (if the file system ignores case, and another \
@@ -50,7 +45,7 @@ pub(super) fn recover(
 }
 
 /// Returns the registry's entry for a replica that is not started.
-fn absent(
+pub(super) fn absent(
     parent: &Supervisor,
     context: &SharedReplicaDeps,
     plan: ReplicaStartSpec,

@@ -167,7 +167,8 @@ pub fn status_of(local: &LocalReplica) -> PartitionStatus {
 
 impl TopicsApi for NodeTopicService {
     fn partition(&self, topic: &str, partition: u32) -> Result<LocalOrRemotePartition, TopicError> {
-        match self.partitions.get_for_clients(topic, partition, self.read_only.as_ref()) {
+        let image = self.control().image();
+        match self.partitions.get_for_clients(topic, partition, &image, self.read_only.as_ref()) {
             Some(here) => Ok(LocalOrRemotePartition::Here(here)),
             None => self
                 .locate_remote_partition(topic, partition)
@@ -177,7 +178,8 @@ impl TopicsApi for NodeTopicService {
 
     fn local_partitions(&self, topic: &str) -> Result<Vec<(u32, PartitionStatus)>, TopicError> {
         let mut here = self.partitions.of_topic(topic);
-        here.retain(|(_, local)| !local.is_hidden());
+        let image = self.control().image();
+        here.retain(|(_, local)| local.serves_clients(&image));
         if here.is_empty() {
             self.locate_remote_partition(topic, 0)?;
         }
