@@ -108,23 +108,6 @@ fn an_undelete_lets_no_record_expire_without_consent() {
 }
 
 #[test]
-fn retention_waits_while_a_topic_is_deleted() {
-    let cluster = with_grace(1, "1h");
-    let create = "--set retention_age=5s --set segment_age_max=1s";
-    for name in ["deleted", "witness"] {
-        succeed(&cluster, &format!("topic create {name} {create}"));
-    }
-    succeed(&cluster, "produce deleted r-1");
-    succeed(&cluster, "topic delete deleted --yes");
-    succeed(&cluster, "produce witness r-1");
-    until("the younger record expires", || {
-        attempt(&cluster, "consume witness").1.lines().all(|line| line != "r-1")
-    });
-    succeed(&cluster, "topic undelete deleted --retention-age none");
-    assert_eq!(records(&cluster, "deleted"), ["r-1"]);
-}
-
-#[test]
 fn tombstones_get_their_whole_retention_again() {
     let cluster = with_grace(1, "1h");
     let has_tombstone = |name: &str| {
@@ -132,7 +115,7 @@ fn tombstones_get_their_whole_retention_again() {
         succeed(&cluster, &format!("consume {name} --format json")).contains("gone")
     };
     for name in ["deleted", "witness"] {
-        let settings = "--set cleanup=compact --set key_index=true --set delete.retention.ms=5000";
+        let settings = "--set cleanup=compact --set key_index=true --set delete.retention.ms=8000";
         succeed(&cluster, &format!("topic create {name} {settings}"));
         for line in ["put _ gone 1", "delete _ gone", "put _ other 1", "topic compact _"] {
             succeed(&cluster, &line.replace('_', name));
@@ -145,7 +128,7 @@ fn tombstones_get_their_whole_retention_again() {
     let began = std::time::Instant::now();
     succeed(&cluster, "topic undelete deleted");
     until("the older tombstone expires", || !has_tombstone("deleted"));
-    assert!(began.elapsed().as_secs() >= 5);
+    assert!(began.elapsed().as_secs() >= 8);
 }
 
 #[test]

@@ -98,6 +98,12 @@ pub enum ReconcileError {
     /// The supervision tree has stopped, or already has a child with the replica's name.
     #[error(transparent)]
     Tree(#[from] TreeError),
+    /// A new replica must wait until an earlier one has left its directory.
+    #[error("{replica} waits until an earlier replica has left its directory")]
+    Taken {
+        /// The name of the partition.
+        replica: String,
+    },
     /// A replica did not close its log in time. The remaining replica changes are postponed until the log is closed.
     #[error("{replica} did not close its log within {}s", CLOSE_TIMEOUT.as_secs())]
     Closing {
@@ -314,16 +320,20 @@ impl Partitions {
         let planned = planned_replicas(catalogue, &names, me).into_iter();
         let new = planned.filter(|hosted| hosted.replica.id.incarnation() > *seen);
         let new: Vec<_> = new.map(|hosted| plan_of_new(&hosted, catalogue)).collect();
-        // An old replica that failed to close keeps its files, and so blocks a new replica of the same partition. In
+        // An old replica that failed to close, or is not renamed yet, blocks a new replica with its name or partition. In
         // that case, add no replica at all. `add` records all incarnations so far as seen, so the blocked replica
         // would never be created.
         let is_taken = |plan: &ReplicaStartSpec| {
             self.is_name_taken(plan) || self.0.registry.of_group(plan.group).is_some()
         };
-        if !new.is_empty() && !new.iter().any(is_taken) {
-            failed = failed.and(self.add(seen, catalogue.last_incarnation, new).await);
-        } else {
+        if let Some(replica) = new.iter().find(|plan| is_taken(plan)).map(ReplicaStartSpec::name) {
+            // The error makes the next call compare all topics again, and so find this replica.
+            failed = failed.and(Err(ReconcileError::Taken { replica }));
             drop(seen);
+        } else if new.is_empty() {
+            drop(seen);
+        } else {
+            failed = failed.and(self.add(seen, catalogue.last_incarnation, new).await);
         }
         for (_, _, local) in self.0.registry.of_topics(&names) {
             if let (Some(started), Some(placement)) =

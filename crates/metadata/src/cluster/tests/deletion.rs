@@ -58,6 +58,25 @@ fn a_topic_comes_back_unchanged_if_its_name_is_free() {
 }
 
 #[test]
+fn the_replicas_of_a_deleted_topic_neither_expire_nor_compact_records() {
+    let mut catalogue = with_grace(founded());
+    let settings = TopicSettings([(CLEANUP.into(), "compact,delete".into())].into());
+    let name = topic("a");
+    let create = Command::CreateTopic { name, partitions: 1, replication_factor: 1, settings };
+    catalogue.apply(&create).unwrap();
+    let id = catalogue.topics["a"].id;
+    let removes = |catalogue: &Catalogue| {
+        let hosted = catalogue.hosted(GroupId::partition_of(id, 0), NodeId(1)).unwrap();
+        let settings = hosted.replica_settings(PROTOCOL);
+        [settings.has_retention(), settings.compaction().is_some()]
+    };
+    delete(&mut catalogue, "a");
+    assert_eq!(removes(&catalogue), [false; 2]);
+    catalogue.apply(&undelete("a", id, "a")).unwrap();
+    assert_eq!(removes(&catalogue), [true; 2]);
+}
+
+#[test]
 fn without_a_period_nothing_is_kept() {
     let mut catalogue = founded();
     let id = create_and_delete(&mut catalogue, "a", 1);
