@@ -56,13 +56,7 @@ impl AdminService {
             return Ok(());
         }
         let contents = self.contents(name, topic, after.bytes < before.bytes).await;
-        let losses = describe_losses(before, after, &contents, SystemClock::new().wall());
-        if losses.is_empty() {
-            return Ok(());
-        }
-        let message = format!("this deletes records of {name}: {}", losses.join("; "));
-        Err(Refusal::failed_precondition(message)
-            .with_detailed_reason(DetailedReason::DeletesRecords))
+        check_no_losses(before, after, &contents, &format!("this deletes records of {name}"))
     }
 
     /// Like [`AdminService::check_keeps_records`], for a deleted topic that is to come back as `topic`.
@@ -94,13 +88,7 @@ impl AdminService {
             known => Some(Contents { oldest: known.copied().flatten(), bytes: None }),
         });
         let contents: Vec<_> = contents.collect();
-        let losses = describe_losses(before, after, &contents, SystemClock::new().wall());
-        if losses.is_empty() {
-            return Ok(());
-        }
-        let message = format!("records of {name} may expire at once: {}", losses.join("; "));
-        Err(Refusal::failed_precondition(message)
-            .with_detailed_reason(DetailedReason::DeletesRecords))
+        check_no_losses(before, after, &contents, &format!("records of {name} may expire at once"))
     }
 
     fn cleanup_of(&self, settings: &TopicSettings) -> Cleanup {
@@ -166,6 +154,21 @@ impl Cleanup {
     fn is_stricter_than(self, other: Self) -> bool {
         self.age < other.age || self.bytes < other.bytes || self.uncompacted < other.uncompacted
     }
+}
+
+/// Fails with [`DetailedReason::DeletesRecords`] if the change deletes records. `summary` begins the message.
+fn check_no_losses(
+    before: Cleanup,
+    after: Cleanup,
+    contents: &[Contents],
+    summary: &str,
+) -> Result<(), Refusal> {
+    let losses = describe_losses(before, after, contents, SystemClock::new().wall());
+    if losses.is_empty() {
+        return Ok(());
+    }
+    Err(Refusal::failed_precondition(format!("{summary}: {}", losses.join("; ")))
+        .with_detailed_reason(DetailedReason::DeletesRecords))
 }
 
 /// Returns a sentence for each way in which the change from `before` to `after` deletes records.

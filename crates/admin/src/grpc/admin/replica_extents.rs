@@ -65,8 +65,12 @@ impl AdminService {
             return Ok(pb::ReplicaExtents { replicas });
         }
         let replicas = topics.local_partitions(topic)?.into_iter().map(|(partition, status)| {
-            let (start, bytes) = (status.start.0, status.size_bytes);
-            pb::ReplicaExtent { partition, start, bytes, oldest_ms: None }
+            pb::ReplicaExtent {
+                partition,
+                start: status.start.0,
+                bytes: status.size_bytes,
+                oldest_ms: None,
+            }
         });
         Ok(pb::ReplicaExtents { replicas: replicas.collect() })
     }
