@@ -58,9 +58,13 @@ impl Surroundings {
     /// Creates surroundings with the real disk, the system clock and the given logger. The log levels are fixed.
     pub fn of(logger: Logger) -> Self {
         let disk = Arc::new(PatientDisk(RealDisk));
-        let clock = injected_clock().unwrap_or_else(|| Arc::new(SystemClock::new()));
-        Self { disk, clock, logger, log_control: None, seed: None, mirror: None }
+        Self { disk, clock: process_clock(), logger, log_control: None, seed: None, mirror: None }
     }
+}
+
+/// Returns the clock by which this process judges stored data: the system's, unless a test has shifted it.
+pub fn process_clock() -> Arc<dyn Clock> {
+    injected_clock().unwrap_or_else(|| Arc::new(SystemClock::new()))
 }
 
 /// A running node. Dropping it without calling [`Node::shutdown`] leaves the disk as a crash would, which loses nothing

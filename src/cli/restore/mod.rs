@@ -12,6 +12,7 @@ pub use recover::{RecoverArgs, run_recover};
 use super::backup::failure::backup_failure;
 use super::store_flags::ObjectStoreFlags;
 use clap::ArgGroup;
+use duramen::node::process_clock;
 use duramen_backup::restore::{
     LoweredPosition, OFFSET_GAP_MAX, OffsetGap, OnProgress, RestoreError, RestoreScope, Restored,
     RestoredAccess, check_target, end_access_control, end_retention, restore,
@@ -21,7 +22,7 @@ use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::support::{path, stdout};
 use duramen_commands::{ClusterAddress, Failure, FailureClass, block_on};
 use duramen_model::escape::one_line;
-use duramen_model::{Clock, SystemClock, Timestamp, TopicName, format_size, with_causes};
+use duramen_model::{Timestamp, TopicName, format_size, with_causes};
 use duramen_ops::data_dir::{STANDBY, is_initialised};
 use duramen_store::Store;
 use serde_json::json;
@@ -201,9 +202,7 @@ impl RestoreArgs {
     }
 
     fn offset_gap(&self, manifest: &Manifest) -> OffsetGap {
-        self.gap
-            .chosen()
-            .unwrap_or_else(|| OffsetGap::for_backup(manifest, SystemClock::new().wall()))
+        self.gap.chosen().unwrap_or_else(|| OffsetGap::for_backup(manifest, process_clock().wall()))
     }
 
     /// Refuses a restore that would bring back less than the user expects, and prints notes about the rest. `topics`
@@ -211,7 +210,7 @@ impl RestoreArgs {
     fn check(&self, manifest: &Manifest, topics: &[(TopicName, TopicName)]) -> Result<(), Failure> {
         notes::before_restore(manifest, topics, self.rehearsal)?;
         if !self.no_retention && !self.apply_retention {
-            retention::check_not_expired(manifest, topics, SystemClock::new().wall(), self.finish)?;
+            retention::check_not_expired(manifest, topics, process_clock().wall(), self.finish)?;
         }
         if !self.no_retention {
             retention::note_over_limit(manifest, topics);

@@ -2,6 +2,7 @@
 
 use super::{lowered_text, note_access, outcome_text, print_json, restore_failure, run_blocking};
 use crate::cli::store_flags::ObjectStoreFlags;
+use duramen::node::process_clock;
 use duramen_backup::restore::OffsetGap;
 use duramen_backup::restore::{Findings, FoundPartition, Survivor, check_target};
 use duramen_commands::support::consent::UserConfirmation;
@@ -9,7 +10,6 @@ use duramen_commands::support::progress::ProgressLine;
 use duramen_commands::support::{path, stdout, table};
 use duramen_commands::{Failure, FailureClass};
 use duramen_model::escape::one_line;
-use duramen_model::{Clock, SystemClock};
 use serde_json::json;
 use std::io::IsTerminal;
 use std::path::PathBuf;
@@ -56,7 +56,7 @@ pub fn run_recover(args: RecoverArgs) -> Result<(), Failure> {
         let tier = store.as_ref().map(|store| (store, runtime));
         let mut survivor =
             Survivor::open_all(&args.survivors, &args.without, tier).map_err(restore_failure)?;
-        let gap = args.gap.chosen().unwrap_or(OffsetGap::for_survivors(SystemClock::new().wall()));
+        let gap = args.gap.chosen().unwrap_or(OffsetGap::for_survivors(process_clock().wall()));
         if gap.size > 0 {
             let skipped = survivor.skip_offsets(gap.size, FoundPartition::may_reuse_offsets);
             skipped.and_then(|()| survivor.raise_gaps(gap.floor)).map_err(restore_failure)?;

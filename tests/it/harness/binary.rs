@@ -116,7 +116,7 @@ impl Binary {
     }
 }
 
-/// The file in which [`set_clock`] leaves the offset for [`serve`].
+/// The file in which [`set_clock`] leaves the offset for [`command_for`].
 const CLOCK_OFFSET_FILE: &str = "clock-offset-ms";
 
 /// Sets the wall clock of all nodes whose data directories are in `parent`. The clock keeps running, also between
@@ -126,20 +126,24 @@ pub fn set_clock(parent: &Path, now: Timestamp) {
     std::fs::write(parent.join(CLOCK_OFFSET_FILE), offset_ms.to_string()).unwrap();
 }
 
-pub fn serve(data_dir: &Path, flags: &[&str]) -> Command {
+/// Returns a subcommand that works on a data directory, at the time of [`set_clock`].
+pub fn command_for(subcommand: &str, data_dir: &Path) -> Command {
     let mut command = Command::new(EXE);
+    command.args([subcommand, "--data-dir"]).arg(data_dir);
+    if let Ok(offset_ms) = std::fs::read_to_string(data_dir.with_file_name(CLOCK_OFFSET_FILE)) {
+        command.env(CLOCK_OFFSET_VARIABLE, offset_ms);
+    }
     command
-        .arg("serve")
-        .arg("--data-dir")
-        .arg(data_dir)
+}
+
+pub fn serve(data_dir: &Path, flags: &[&str]) -> Command {
+    let mut command = command_for("serve", data_dir);
+    command
         .args(["--rpc-addr", &free_addr(), "--http-addr", &free_addr()])
         .args(["--gossip-addr", "127.0.0.1:0", "--kafka-addr", &free_addr()])
         .args(flags)
         .env("DURAMEN_NODE_SHARDS", super::shards())
         .stdin(Stdio::null());
-    if let Ok(offset_ms) = std::fs::read_to_string(data_dir.with_file_name(CLOCK_OFFSET_FILE)) {
-        command.env(CLOCK_OFFSET_VARIABLE, offset_ms);
-    }
     command
 }
 

@@ -3,7 +3,7 @@
 
 use super::schemas::assert_schemas_are_kept;
 use super::{ask, expected, fixture, lines, numbers, protocols, records, start_cluster_in};
-use crate::harness::binary::{Binary, EXE, run};
+use crate::harness::binary::{Binary, EXE, command_for, run};
 use crate::harness::process::run_command;
 use duramen::testing::until;
 use duramen_metadata::cluster::PROTOCOL;
@@ -116,12 +116,10 @@ pub(super) fn restore_backup(fixture: &Path) -> Binary {
     let backup = fixture.join("backup");
     let new = fixture.join("restored");
     let backup = backup.to_str().unwrap();
-    let directory = new.to_str().unwrap();
+    let mut restore = command_for("restore", &new);
     // The fixtures had access control off, but the older ones cannot prove that.
-    let restore =
-        ["restore", backup, "--data-dir", directory, "--no-access-control", "--reuse-offsets"];
-    for line in [&["backup", "verify", backup][..], &restore] {
-        let output = run(line, b"");
+    restore.args([backup, "--no-access-control", "--reuse-offsets"]);
+    for output in [run(&["backup", "verify", backup], b""), run_command(&mut restore, b"")] {
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }
     Binary::start_in(&new, &[], ("DURAMEN_STORE_URL", &store(fixture)))
