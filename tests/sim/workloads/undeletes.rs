@@ -121,7 +121,9 @@ impl Undeletes {
     async fn delete_and_undelete(&self, driver: &mut Driver, chance: &mut Chance) {
         let index = chance.below(TOPICS.len() as u64) as usize;
         let log = &driver.model.logs[index];
-        let (name, partition, is_open) = (log.topic, log.partition, log.stable() < log.end);
+        let name = log.topic;
+        let partition = log.partition;
+        let is_open = log.stable() < log.end;
         let id = self.id_of(name).await;
         let may_move = self.cluster.nodes().len() > 3 && !self.cluster.shape.changes_members;
         let topology = self.cluster.topology.try_lock().ok().filter(|_| may_move && chance.coin());

@@ -167,7 +167,8 @@ impl Catalogue {
     /// Purges the topic of a deletion. Nothing happens if the topic has been undeleted or purged since.
     pub(super) fn purge_deleted(&mut self, number: u64, cause: PurgeCause) {
         let Some(topic) = self.topics.by_deletion(number) else { return };
-        let (topic, deletion) = (topic.id, topic.deletion.clone());
+        let deletion = topic.deletion.clone();
+        let topic = topic.id;
         self.topics.remove(&TopicName::of_deleted(topic));
         if let Some(deletion) = deletion.filter(|_| cause != PurgeCause::GraceEnded) {
             let purges = &mut Arc::make_mut(&mut self.deletions).early_purges;

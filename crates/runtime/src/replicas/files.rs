@@ -44,6 +44,20 @@ impl ReplicaIdentityFile {
             .is_ok_and(|mark| mark == Some(self))
     }
 
+    /// Returns whether `from` exists and belongs to no other replica. Fails if a move from there to `to` would follow a
+    /// symbolic link. Blocks on disk I/O.
+    pub(super) fn may_move(
+        self,
+        disk: &dyn Disk,
+        data_dir: &Path,
+        from: &Path,
+        to: &Path,
+    ) -> io::Result<bool> {
+        reject_symlinks(data_dir, from)?;
+        reject_symlinks(data_dir, to)?;
+        Ok(disk.exists(from)? && Self::read(disk, from)?.is_none_or(|mark| mark == self))
+    }
+
     fn read_file(disk: &dyn Disk, path: &Path) -> io::Result<Option<Self>> {
         if !disk.exists(path)? {
             return Ok(None);
@@ -86,6 +100,22 @@ pub(crate) fn reject_symlinks(data_dir: &Path, directory: &Path) -> io::Result<(
             }
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Makes moves of directories durable, each given as its source and target. The targets are synced first, so that a
+/// power cut leaves the files in at least one place. Blocks on disk I/O.
+pub(super) fn sync_moves<'p>(
+    disk: &dyn Disk,
+    moves: impl IntoIterator<Item = (&'p Path, &'p Path)>,
+) -> io::Result<()> {
+    let (sources, targets): (BTreeSet<_>, BTreeSet<_>) =
+        moves.into_iter().map(|(from, to)| (from.parent(), to.parent())).unzip();
+    for parent in targets.into_iter().chain(sources).flatten() {
+        if disk.exists(parent)? {
+            disk.sync_dir(parent)?;
         }
     }
     Ok(())

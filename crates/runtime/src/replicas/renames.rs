@@ -143,14 +143,14 @@ impl Partitions {
         let emptied: BTreeSet<_> =
             old.iter().filter_map(|it| topic_directory(it, context)).collect();
         emptied.iter().for_each(|directory| remove_empty(directory));
-        let (gone, mut started) = (renames.iter().map(|it| it.from.clone()), Vec::new());
+        let mut started = Vec::new();
         for (old, new) in old.iter().zip(new) {
             info!(self.0.logger, "a replica was deleted or undeleted"; "partition" => new.name(),
                 "was" => old.name());
             let Some((topic, partition)) = new.topic_partition.clone() else { continue };
             started.push((topic, partition, self.recover_listed(new)));
         }
-        registry.remove_replicas(&gone.collect::<Vec<_>>());
+        registry.remove_replicas(&renames.into_iter().map(|it| it.from).collect::<Vec<_>>());
         registry.put(started);
         outcome
     }
@@ -184,16 +184,11 @@ fn move_directories(
     context: &SharedReplicaDeps,
 ) -> io::Result<()> {
     let disk = &*context.disk;
-    let mut parents = BTreeSet::new();
     for (plan, from, to) in moves {
-        files::reject_symlinks(&context.settings.data_dir, from)?;
-        files::reject_symlinks(&context.settings.data_dir, to)?;
-        parents.extend([(0, to.parent()), (1, from.parent())]);
         let own = ReplicaIdentityFile::new(plan.group, plan.replica_id);
         let is_hiding = *to == hidden(plan).directory(&context.settings);
         let is_free = |mark: Option<_>| mark.is_none_or(|mark| mark != own && is_hiding);
-        if disk.exists(from)?
-            && ReplicaIdentityFile::read(disk, from)?.is_none_or(|mark| mark == own)
+        if own.may_move(disk, &context.settings.data_dir, from, to)?
             && is_free(ReplicaIdentityFile::read(disk, to)?)
         {
             clear(to, plan, context)?;
@@ -201,12 +196,7 @@ fn move_directories(
             disk.rename(from, to)?;
         }
     }
-    for parent in parents.into_iter().filter_map(|(_, parent)| parent) {
-        if disk.exists(parent)? {
-            disk.sync_dir(parent)?;
-        }
-    }
-    Ok(())
+    files::sync_moves(disk, moves.iter().map(|(_, from, to)| (from.as_path(), to.as_path())))
 }
 
 /// Removes what an earlier replica has left in a directory.

@@ -29,11 +29,8 @@ pub(super) fn set_aside(plan: &ReplicaStartSpec, context: &SharedReplicaDeps) ->
     let data_dir = &context.settings.data_dir;
     let from = plan.directory(&context.settings);
     let to = directory(data_dir, plan.replica_id);
-    files::reject_symlinks(data_dir, &from)?;
-    files::reject_symlinks(data_dir, &to)?;
     let own = ReplicaIdentityFile::new(plan.group, plan.replica_id);
-    if disk.exists(&from)? && ReplicaIdentityFile::read(disk, &from)?.is_none_or(|mark| mark == own)
-    {
+    if own.may_move(disk, data_dir, &from, &to)? {
         match replay_journal(plan, &from, context) {
             Ok(()) => {}
             Err(error) if may_pass(&error) => return Err(io::Error::other(error)),
@@ -49,12 +46,7 @@ pub(super) fn set_aside(plan: &ReplicaStartSpec, context: &SharedReplicaDeps) ->
         info!(context.logger, "the files of a replica are set aside for a recovery";
             "partition" => plan.name(), "directory" => %to.display());
     }
-    for parent in [to.parent(), from.parent()].into_iter().flatten() {
-        if disk.exists(parent)? {
-            disk.sync_dir(parent)?;
-        }
-    }
-    Ok(())
+    files::sync_moves(disk, [(from.as_path(), to.as_path())])
 }
 
 pub(super) fn is_set_aside(plan: &ReplicaStartSpec, context: &SharedReplicaDeps) -> bool {

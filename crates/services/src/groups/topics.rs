@@ -170,7 +170,8 @@ impl ConsumerGroupWithOffsets {
         step: &mut GroupEventInputsAndEffects,
     ) {
         let Some(topic) = committed.topic else { return };
-        let (key, parked) = ((topic, at), CommittedOffsetEntry { stores_topic: true, ..committed });
+        let key = (topic, at);
+        let parked = CommittedOffsetEntry { stores_topic: true, ..committed };
         step.change(stored::parked_key(&self.id, &key), Some(stored::encode_offset(&parked)));
         self.parked_offsets.insert(key, parked);
     }

@@ -113,7 +113,8 @@ impl Driver {
     /// change their offsets in the deleted topic.
     pub async fn commit_to_namesake(&mut self, index: usize) {
         for number in 0..GROUPS {
-            let (group, log) = (&self.model.groups[number], &self.model.logs[index]);
+            let group = &self.model.groups[number];
+            let log = &self.model.logs[index];
             let unused = GroupModel { name: group.name.clone(), ..GroupModel::default() };
             offsets::check(&mut self.client, &unused, index, log, false).await;
             // A commit would supersede the pending offset.

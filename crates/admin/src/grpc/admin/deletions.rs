@@ -22,8 +22,7 @@ pub(super) async fn delete(
     request: Request<pb::DeleteTopicRequest>,
 ) -> GrpcResult<pb::DeleteTopicResponse> {
     let (caller, args) = admin.split_mutating_request(request)?;
-    let name = topic_name(&args.name)?;
-    caller.auth.check(Action::Delete, name.as_str()).map_err(Refusal::from)?;
+    let name = name_to_delete(&caller.auth, &args.name)?;
     let catalogue = admin.view.whole_catalogue().await.map_err(Refusal::from)?;
     check_not_internal(&catalogue, &name)?;
     let time = deadline::at_most(admin.wait_max, &caller.metadata);
@@ -41,8 +40,7 @@ pub(super) async fn purge(
     request: Request<pb::PurgeTopicRequest>,
 ) -> GrpcResult<pb::PurgeTopicResponse> {
     let (caller, args) = admin.split_mutating_request(request)?;
-    let name = topic_name(&args.name)?;
-    caller.auth.check(Action::Delete, name.as_str()).map_err(Refusal::from)?;
+    let name = name_to_delete(&caller.auth, &args.name)?;
     let catalogue = confirmed(admin, &caller.metadata).await?;
     let live = catalogue.topics.get(&name).filter(|topic| [0, topic.id.0].contains(&args.id));
     let deleted = deleted_named(&catalogue, &name, args.id).next().map(|(topic, _)| topic.id);
@@ -138,6 +136,13 @@ pub(super) async fn set_grace(
     let changed = users::change_option(&*admin.view.control, &caller.auth, change, time).await;
     changed.map_err(Refusal::from)?;
     Ok(Response::new(args))
+}
+
+/// Parses a topic's name, and checks that the caller may delete it.
+fn name_to_delete(auth: &CallerAuthorizer, name: &str) -> Result<TopicName, Refusal> {
+    let name = topic_name(name)?;
+    auth.check(Action::Delete, name.as_str())?;
+    Ok(name)
 }
 
 /// Returns the current catalogue, with the deleted topics.

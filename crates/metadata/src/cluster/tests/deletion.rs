@@ -193,7 +193,8 @@ fn snapshots_and_the_clients_view_follow_any_deletions() {
     for seed in 0..20 {
         let chance = &mut Chance::new(seed);
         let mut catalogue = with_grace(founded());
-        let (mut earlier, mut visible) = (Catalogue::default(), Catalogue::default());
+        let mut earlier = Catalogue::default();
+        let mut visible = Catalogue::default();
         for _ in 0..60 {
             for _ in 0..1 + chance.below(6) {
                 let [name, to] = [(); 2].map(|()| format!("t{}", chance.below(3)));
