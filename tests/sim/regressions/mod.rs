@@ -14,6 +14,7 @@ mod stale_nodes;
 pub mod stalls;
 mod tiering;
 mod tokens;
+pub mod undeletes;
 
 use crate::cluster::{ANSWER_MAX, Cluster, connect, machine_of, rpc_address};
 use crate::faults::{isolate, until};
@@ -275,6 +276,7 @@ pub fn all() -> impl Iterator<Item = &'static Regression> {
         services::ALL,
         tiering::ALL,
         tokens::ALL,
+        undeletes::ALL,
     ]
     .into_iter()
     .flatten()

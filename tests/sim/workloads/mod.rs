@@ -4,6 +4,7 @@
 mod access;
 pub mod backups;
 mod compaction;
+mod erasure;
 mod foreign_topic;
 mod groups;
 pub mod interleaving;

@@ -1,37 +1,45 @@
 //! The topics of `interleaving`, deleted and undeleted between its steps. Meanwhile transactions end, replicas move, a
-//! backup runs, and a *namesake*, another topic with the same name, is created and purged.
+//! backup runs, and a *namesake*, another topic with the same name, is created, written and purged.
 
+use super::erasure::{self, IN_JOURNAL, IN_STORE, PurgedTopics};
 use super::interleaving::{Driver, TopicNames, check_all, check_backup, check_tier, probe};
 use super::{Kind, Step, Workload};
 use crate::cluster::{Cluster, connect, is_not_found, rpc_address, unless_it_exists};
 use crate::kafka::Client;
 use crate::operator::{apply_conclusively, moves, unless_it_is_gone};
+use crate::regressions::undeletes::set_grace;
 use crate::rights::client_options;
 use crate::story;
 use duramen::testing::Chance;
 use duramen_backup::{self as backup, ClusterBackupOptions, Manifest, ProgressReporter};
 use duramen_client::Admin;
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_sim::Machine;
 use duramen_store::Store;
-use std::cell::{Cell, RefCell};
-use std::path::Path;
+use std::cell::Cell;
 use std::rc::Rc;
-use std::time::Duration;
 use tokio::sync::Mutex;
 
 pub const KIND: Kind = Kind {
     name: "undeletes",
     fits: |shape| !shape.is_fault_free,
     needs_fixed_members: false,
-    counters: &[UNDELETED, WITH_OPEN_TRANSACTION, RENAMED, PURGED, MOVED, BACKUPS],
+    counters: &[
+        UNDELETED,
+        WITH_OPEN_TRANSACTION,
+        RENAMED,
+        PURGED,
+        MOVED,
+        BACKUPS,
+        IN_JOURNAL,
+        IN_STORE,
+    ],
     create: |cluster, mut chance| {
         Box::new(Undeletes {
             seed: chance.next_u64(),
             driver: Mutex::new(Driver::new(&cluster, TOPICS, chance)),
             cluster,
             store: Store::in_memory().0,
-            purged: RefCell::default(),
+            purged: PurgedTopics::default(),
             must_stop: Cell::default(),
             is_lost: Cell::default(),
         })
@@ -46,8 +54,6 @@ const MOVED: &str = "topics deleted during a move";
 const BACKUPS: &str = "backups beside a deleted topic";
 const TOPICS: TopicNames = ["undone", "undone-tiered", "undone-table"];
 const OTHER_NAME: &str = "undone-elsewhere";
-/// Longer than any jump of a clock.
-const GRACE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 const STEPS_PER_DELETION: usize = 8;
 const READS_PER_UNDELETE: usize = 3;
 
@@ -56,8 +62,7 @@ struct Undeletes {
     seed: u64,
     driver: Mutex<Driver>,
     store: Store,
-    /// The ids of the purged namesakes.
-    purged: RefCell<Vec<u32>>,
+    purged: PurgedTopics,
     must_stop: Cell<bool>,
     /// The controller has had to purge one of the model's topics, for a reason that it names.
     is_lost: Cell<bool>,
@@ -66,9 +71,7 @@ struct Undeletes {
 impl Workload for Undeletes {
     fn prepare(&self) -> Step<'_> {
         Box::pin(async {
-            let grace = pb::DeletionGrace { grace_ms: GRACE.as_millis() as u64 };
-            let set = async |mut admin: Admin| admin.set_deletion_grace(grace).await;
-            self.cluster.administer("the grace period is set", set).await;
+            set_grace(&self.cluster).await;
             self.driver.lock().await.prepare().await;
         })
     }
@@ -102,9 +105,8 @@ impl Workload for Undeletes {
 
     fn check(&self) -> Step<'_> {
         Box::pin(async {
-            let files =
-                async || self.cluster.nodes().into_iter().try_for_each(|it| self.files_at(it));
-            self.cluster.retry("a purged topic leaves no file", files).await;
+            self.purged.check_nodes(&self.cluster, OTHER_NAME).await;
+            let emptied = self.purged.delete_objects(&self.cluster).await;
             if self.is_lost.get() {
                 return;
             }
@@ -113,6 +115,8 @@ impl Workload for Undeletes {
             check_tier(&self.cluster, &driver.model).await;
             let manifest = self.cluster.retry("a backup", async || self.back_up().await).await;
             check_backup(&self.store, &manifest, &driver.model.restored()).await;
+            self.purged.check_backup(&manifest);
+            erasure::check_no_objects(&self.cluster, &emptied).await;
         })
     }
 }
@@ -146,7 +150,9 @@ impl Undeletes {
             story::count(BACKUPS, 1);
         }
         if chance.coin() {
-            let namesake = self.create(name, partition as u32 + 1).await;
+            let partitions = partition as u32 + 1;
+            let namesake = self.create(name, partitions + erasure::PARTITIONS).await;
+            erasure::write(&self.cluster, name, namesake, partitions, chance).await;
             driver.commit_to_namesake(index).await;
             self.purge_namesake(name, namesake, chance).await;
         }
@@ -172,13 +178,20 @@ impl Undeletes {
             unless_it_is_gone(admin.purge_topic(request).await)
         };
         self.change(&format!("{name} ({id}) is purged"), purge).await;
-        self.purged.borrow_mut().push(id);
+        self.purged.add(&self.cluster, id);
         story::count(PURGED, 1);
     }
 
     async fn create(&self, name: &str, partitions: u32) -> u32 {
-        let request =
-            pb::CreateTopicRequest { name: name.into(), partitions, ..Default::default() };
+        let tiering = self.cluster.shape.has_store.then_some(("local_retention_bytes", "1KiB"));
+        let values = tiering.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
+        let settings = Some(pb::TopicSettings { values });
+        let request = pb::CreateTopicRequest {
+            name: name.into(),
+            partitions,
+            settings,
+            ..Default::default()
+        };
         let create =
             async |mut admin: Admin| unless_it_exists(admin.create_topic(request.clone()).await);
         self.change(&format!("another {name} is created"), create).await;
@@ -259,26 +272,6 @@ impl Undeletes {
         let progress = ProgressReporter::default();
         let created = Box::pin(backup::create(&self.store, &source, &progress)).await;
         created.map_err(|error| error.to_string())
-    }
-
-    /// Fails while a node has files of a purged topic. A crash may leave a replica's marker, which holds only ids.
-    fn files_at(&self, node: usize) -> Result<(), String> {
-        let entries = |path: &Path| {
-            let found = std::fs::read_dir(path).into_iter().flatten().flatten();
-            found.map(|entry| entry.path()).collect::<Vec<_>>()
-        };
-        let root = Machine::new(node).directory().join("data/partitions");
-        if !root.exists() {
-            return Err(format!("n{node} has no {}", root.display()));
-        }
-        let purged = self.purged.borrow();
-        let names = purged.iter().map(|id| format!("deleted~{id}")).chain([OTHER_NAME.into()]);
-        let partitions = names.flat_map(|name| entries(&root.join(name)));
-        let mut files = partitions.flat_map(|partition| entries(&partition));
-        match files.find(|file| file.file_stem().is_some_and(|stem| stem != "replica")) {
-            Some(file) => Err(format!("n{node} has {}", file.display())),
-            None => Ok(()),
-        }
     }
 }
 
