@@ -60,12 +60,12 @@ check_scaling() { # [DIMENSION…]
   PYTHONPATH=$PYTHONPATH:$trials python -m scaling "$duramen" "$@"
 }
 
-# On four nodes with TLS: the time to apply large manifests, and finding and slowing one client among 500 connections.
-# Takes three minutes. Run it on a quiet machine.
+# On four nodes with TLS: the manual's example under Kafka Streams, the time to apply large manifests, and finding and
+# slowing one client among 500 connections. Takes five minutes, and needs Java with Maven. Run it on a quiet machine.
 check_teams() {
   python_tools
   unset_duramen_variables
-  python $trials/teams.py "$duramen"
+  python $trials/teams.py "$duramen" "$tools/kafka-apps"
 }
 
 # Compares the failover time of busy, rarely written and idle partitions with an earlier build. Takes six minutes,

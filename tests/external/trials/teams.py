@@ -1,5 +1,6 @@
-"""On four nodes with TLS and access control: the time to apply a manifest grows with its size and no faster, and the
-heaviest clients among 500 connections are named and can be slowed down alone. Run by .ci/check teams."""
+"""On four nodes with TLS and access control: the manual's example disturbs no application, the time to apply a manifest
+grows with its size and no faster, and the heaviest clients among 500 connections are named and can be slowed down
+alone. Run by .ci/check teams."""
 
 import json
 import statistics
@@ -11,12 +12,14 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 from nodes import wait
 
 from secured import KafkaConnection, SecuredCluster, kafka_text, secured_cluster
+from teams_example import apply_under_streams
 
 NODES = 4
 ROUNDS = 3
@@ -155,7 +158,9 @@ def noisy_clients(cluster: SecuredCluster) -> None:
     assert all(after[name] >= KEPT_SHARE_MIN * before[name] for name in ("service", "poller", "shop", "billing"))
 
 
-def main(duramen: str) -> None:
+def main(duramen: str, installed: str) -> None:
+    with secured_cluster(duramen, NODES) as cluster:
+        apply_under_streams(cluster, Path(installed))
     large_manifests(duramen)
     with secured_cluster(duramen, NODES) as cluster:
         noisy_clients(cluster)
@@ -163,4 +168,4 @@ def main(duramen: str) -> None:
 
 
 if __name__ == "__main__":
-    main(sys.argv[1])
+    main(*sys.argv[1:])

@@ -46,9 +46,9 @@ def has_coordinator(consumer: Consumer, places: list[TopicPartition]) -> bool:
 class Topics:
     """Kafka's side of a cluster, which may be duramen or Apache Kafka."""
 
-    def __init__(self, brokers: str) -> None:
+    def __init__(self, brokers: str, security: dict[str, Any] | None = None) -> None:
         self.brokers = brokers
-        self.settings: dict[str, Any] = {"bootstrap.servers": brokers, "log_level": 0}
+        self.settings: dict[str, Any] = {"bootstrap.servers": brokers, "log_level": 0} | (security or {})
         self.admin = AdminClient(self.settings)
         self.producer = Producer(self.settings | {"enable.idempotence": True})
 

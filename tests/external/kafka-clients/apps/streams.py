@@ -15,8 +15,8 @@ CHANGELOG = "tally-total-changelog"
 class Numbers:
     """Writes numbers without a break for as long as a block runs, so that each kill meets a transaction."""
 
-    def __init__(self, topics: Topics) -> None:
-        self.topics, self.written = topics, 0
+    def __init__(self, topics: Topics, topic: str = "numbers") -> None:
+        self.topics, self.topic, self.written = topics, topic, 0
 
     def __enter__(self) -> None:
         self.is_over = threading.Event()
@@ -29,7 +29,7 @@ class Numbers:
 
     def write(self) -> None:
         while not self.is_over.wait(0.1):
-            self.topics.write("numbers", range(self.written, self.written + 10))
+            self.topics.write(self.topic, range(self.written, self.written + 10))
             self.written += 10
 
 
