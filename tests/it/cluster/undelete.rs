@@ -143,3 +143,19 @@ fn a_rename_that_a_crash_has_interrupted_loses_nothing() {
     assert_eq!(records(&cluster, "orders"), ["r-1"]);
     assert!(!hidden.exists());
 }
+
+#[test]
+fn removing_the_only_node_of_a_deleted_topic_purges_it_and_says_so() {
+    let mut cluster = with_grace(3, "1h");
+    succeed(&cluster, "topic create single --replication-factor 1");
+    succeed(&cluster, "partition move single/0 --to n3");
+    until("only the third node has the replica", || {
+        [1, 2, 3].map(|node| topic_directory(&cluster, node, "single/0").exists())
+            == [false, false, true]
+    });
+    succeed(&cluster, "topic delete single --yes");
+    cluster.stop_node(3);
+    let removed = succeed(&cluster, "node remove n3 --force");
+    assert!(removed.contains("the deleted topic single was purged"), "{removed}");
+    fail(&cluster, "topic undelete single", "it had no majority without n3");
+}
