@@ -104,19 +104,23 @@ impl CheckpointWrite {
 }
 
 impl Log {
-    /// Prepares a sync of the entries that have been written so far.
-    pub fn begin_sync(&self) -> SegmentSync {
+    /// Prepares a sync of the entries that have been appended so far.
+    ///
+    /// # Errors
+    /// As [`Log::write_tail`].
+    pub fn begin_sync(&mut self) -> Result<SegmentSync, LogError> {
+        let store = self.written_store()?;
         let mark = self.active.mark();
-        SegmentSync {
+        Ok(SegmentSync {
             segment: Arc::clone(&self.active.segment),
             mark,
             journal_position: self
                 .journal_membership
                 .as_ref()
                 .map_or(0, PerLogJournalHandle::journal_position),
-            store: (mark != self.durable).then(|| Arc::clone(&self.active.store)),
+            store: (mark != self.durable).then_some(store),
             health: Arc::clone(&self.health),
-        }
+        })
     }
 
     /// Advances the durable position, and lets the journal drop its copies of the entries before it.

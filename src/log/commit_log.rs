@@ -3,19 +3,19 @@
 //!
 //! Invariants:
 //! - Raft indexes and offsets are contiguous across all segments, and there are no gaps between frames.
-//! - Readers see a frame only when it is completely written.
+//! - Readers see a frame only when it is complete, in the data file or in the segment's tail.
 //! - After a failed write or sync, the log rejects all further changes.
 
+use super::active::ActiveSegment;
 use super::background::PendingCheckpoint;
 use super::cancellable_write::CancellableWrite;
 use super::checkpoint::{DurableLogPosition, LogRecoveryCheckpoint};
-use super::control::{InjectedLogBug, is_injected};
-use super::disk::{Disk, DiskFile};
+use super::disk::Disk;
 use super::entry::{Appended, Entry, EntryPayload, Placed, Recovered, Synced, Written};
 use super::error::{LogError, is_full};
 use super::frame::{self, FrameEncoder};
 use super::health::LogHealth;
-use super::index::{IndexEntry, SegmentIndex};
+use super::index::IndexEntry;
 use super::journal::PerLogJournalHandle;
 use super::options::LogOptions;
 use super::recovery;
@@ -23,63 +23,10 @@ use super::segment::{Segment, SegmentEndPosition};
 use super::space::{Priority, SpaceAccount};
 use super::spare::SpareSegmentFile;
 use super::view::LogView;
-use super::zeros;
-use duramen_model::{Clock, Offset, RaftIndex, Term, Timestamp};
+use duramen_model::{Clock, Offset, RaftIndex, Term};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
-
-/// The initial step size for preallocating a segment with zeros, equal to one file system block. Each further step is
-/// four times as large, up to the configured limit.
-const ZERO_STEP_BYTES: u64 = 4 << 10;
-
-/// The segment to which the log currently appends, together with the state that only the writer needs.
-#[derive(Debug)]
-pub(super) struct ActiveSegment {
-    pub segment: Arc<Segment>,
-    /// The segment's data file. It and the index stay open until the segment is sealed.
-    pub store: Arc<dyn DiskFile>,
-    pub index: Arc<SegmentIndex>,
-    /// The end of the region that has been preallocated with zeros.
-    pub zeroed_bytes: u64,
-    /// The size of the next preallocation. Zeros only speed up small appends that sync the segment, and would double
-    /// the writes of all others. So a large append, or one through the journal, resets the step to 0.
-    pub zero_step_bytes: u64,
-    /// The time at which the segment was created.
-    pub created_at: Timestamp,
-    /// Whether the file may have been truncated since its last sync. If so, a power cut could bring removed frames
-    /// back.
-    pub has_unsynced_truncation: bool,
-}
-
-impl ActiveSegment {
-    pub fn new(segment: Arc<Segment>, zeroed_bytes: u64, since: Timestamp) -> Self {
-        let files = segment.store.get().zip(segment.index.get());
-        let (store, index) = files.expect("only the files of sealed segments are closed");
-        Self {
-            segment,
-            store: Arc::clone(&*store),
-            index,
-            zeroed_bytes,
-            zero_step_bytes: ZERO_STEP_BYTES,
-            created_at: since,
-            has_unsynced_truncation: false,
-        }
-    }
-
-    /// Returns the position after the segment's last frame.
-    pub fn mark(&self) -> DurableLogPosition {
-        let SegmentEndPosition { entries, bytes, next } = self.segment.extent();
-        let base = self.segment.base;
-        DurableLogPosition {
-            base,
-            position_bytes: bytes,
-            entries,
-            index: self.segment.last_index(),
-            next,
-        }
-    }
-}
 
 /// A commit log that is open for writing. It has a single owner, and other threads read it through [`Log::view`].
 #[derive(Debug)]
@@ -242,7 +189,12 @@ impl Log {
     /// - [`LogError::WriteFailed`], [`LogError::SyncFailed`]: the log is poisoned.
     pub fn append(&mut self, entries: &[Entry]) -> Result<Appended, LogError> {
         self.check_alive()?;
-        let needed = self.check_entries(entries)?;
+        let mut needed = self.check_entries(entries)?;
+        if self.priority == Priority::Freeing {
+            // A replay from the journal must work on a full disk, in the space that was allocated for the lost tail.
+            let end = self.active.segment.extent().bytes + needed;
+            needed = needed.min(end.saturating_sub(self.active.zeroed_bytes));
+        }
         let _claim = self.space.claim(needed, self.priority)?;
         let last = self.last_index();
         let last_term = self.last_term;
@@ -268,6 +220,29 @@ impl Log {
         }
     }
 
+    /// Like [`Log::append`], but may keep the entries in memory, where readers find them too. They reach the segment in
+    /// one write with later entries, at the latest with the next sync. Until then, they are lost with the process unless
+    /// the journal has them, so follow this call with [`Log::stage`].
+    ///
+    /// # Errors
+    /// As [`Log::append`].
+    pub fn append_to_tail(&mut self, entries: &[Entry]) -> Result<Appended, LogError> {
+        self.check_alive()?;
+        let bytes = self.check_entries(entries)?;
+        let last = entries.last().filter(|_| self.count_fitting_entries(entries) == entries.len());
+        let Some(last) = last else { return self.append(entries) };
+        if !self.make_room_in_tail(bytes)? {
+            return self.append(entries);
+        }
+        let mut appended = Appended { placed: Vec::with_capacity(entries.len()), bytes: 0 };
+        self.encode_run(entries);
+        let outcome = self.write_run(&mut appended, Self::push_to_tail);
+        self.encoder.clear();
+        self.poison_unless_full(outcome)?;
+        self.last_term = last.term;
+        Ok(appended)
+    }
+
     /// Makes all written entries durable with one `fdatasync`. Blocks. Without a journal, this is the only way to get a
     /// [`Synced`].
     ///
@@ -285,7 +260,9 @@ impl Log {
     /// Returns the position up to which the log has been written, but not necessarily synced. This suffices to
     /// acknowledge records at durability levels weaker than `fsync`.
     pub fn written(&self) -> Written {
-        Written::new(self.last_index(), self.next_offset())
+        let segment = &self.active.segment;
+        let SegmentEndPosition { entries, next, .. } = segment.written_extent();
+        Written::new(RaftIndex(segment.first_index.0 + entries - 1), next)
     }
 
     /// Saves the durable position in the checkpoint file. The next recovery then has less to scan, and can tell damage
@@ -378,7 +355,7 @@ impl Log {
                 count = self.count_fitting_entries(rest).max(1);
             }
             self.encode_run(&rest[..count]);
-            self.write_run(out)?;
+            self.write_run(out, Self::write_parts)?;
             self.last_term = rest[count - 1].term;
             rest = &rest[count..];
         }
@@ -421,9 +398,9 @@ impl Log {
     /// True when the active segment holds records and has reached its maximum age.
     pub fn is_aged(&self) -> bool {
         // A segment that was created while the clock was far ahead must not stay open until that day.
-        let age_ms = self.clock.wall().0.abs_diff(self.active.created_at.0);
+        let age_ms = || self.clock.wall().0.abs_diff(self.active.created_at.0);
         let holds_records = self.next_offset() > self.active.segment.base;
-        let too_old = |max: std::time::Duration| i128::from(age_ms) >= max.as_millis() as i128;
+        let too_old = |max: std::time::Duration| i128::from(age_ms()) >= max.as_millis() as i128;
         holds_records && self.options.closing_age().is_some_and(too_old)
     }
 
@@ -437,8 +414,12 @@ impl Log {
         }
     }
 
-    /// Appends the frames in the encoder to the active segment, and publishes them to readers.
-    fn write_run(&mut self, out: &mut Appended) -> Result<(), LogError> {
+    /// Appends the frames in the encoder to the active segment with `write`, and publishes them to readers.
+    fn write_run(
+        &mut self,
+        out: &mut Appended,
+        write: fn(&mut Self, &Segment) -> Result<(), LogError>,
+    ) -> Result<(), LogError> {
         let segment = self.active.segment.clone();
         let mut extent = segment.extent();
         let mut position_bytes = extent.bytes;
@@ -454,7 +435,7 @@ impl Log {
             .index
             .append(extent.entries, entries)
             .map_err(|source| self.io_error("write", &segment.index.path, source))?;
-        self.write_parts(&segment, extent.bytes)?;
+        write(self, &segment)?;
         let times = segment.time_index().expect("the active segment's times are in memory");
         for frame in self.encoder.frames() {
             extent.entries += 1;
@@ -474,71 +455,11 @@ impl Log {
         Ok(())
     }
 
-    /// Writes the encoded frames at `position` with one vectored write, followed by zeros if preallocation is
-    /// worthwhile. If the disk is full, truncates the file back to `position`.
-    fn write_parts(&mut self, segment: &Segment, position: u64) -> Result<(), LogError> {
-        let bytes = self.encoder.bytes();
-        let end = position + bytes;
-        let wanted = self.zeros_for(end, bytes);
-        let claim = (wanted > 0).then(|| self.space.claim(wanted, Priority::Optional));
-        let ahead = if matches!(claim, Some(Ok(_))) { wanted } else { 0 };
-        let parts = self.encoder.parts();
-        let mut outcome = zeros::write_after(&*self.active.store, &parts, ahead, position);
-        let mut zeroed = end + ahead;
-        if ahead > 0 && outcome.as_ref().is_err_and(is_full) {
-            // Preallocation is optional, so retry the write without the zeros.
-            outcome = self.active.store.write_at(&parts, position);
-            zeroed = end;
-        }
-        if let Err(source) = outcome {
-            if is_full(&source) && !is_injected(InjectedLogBug::LeaveHalfAWrite) {
-                // Remove the partial write. Otherwise a later, shorter write would overwrite only some of it, and
-                // recovery would find the rest.
-                self.active
-                    .store
-                    .set_len(position)
-                    .map_err(|source| write_failed("cut", &segment.path, source))?;
-                self.active.zeroed_bytes = position;
-                self.active.has_unsynced_truncation = true;
-            }
-            return Err(self.io_error("write", &segment.path, source));
-        }
-        if end > self.active.zeroed_bytes {
-            self.active.zeroed_bytes = zeroed;
-            self.active.zero_step_bytes = self.next_zero_step(bytes, ahead);
-        }
-        Ok(())
-    }
-
-    /// Returns the step of preallocation after a write that extended the file with `bytes` of frames and `zero_bytes`
-    /// of zeros.
-    fn next_zero_step(&self, bytes: u64, zero_bytes: u64) -> u64 {
-        let step = self.active.zero_step_bytes;
-        if bytes >= self.options.zero_ahead_below_bytes {
-            0
-        } else if zero_bytes > 0 {
-            (step * 4).min(self.options.zero_ahead_bytes)
-        } else {
-            step.max(ZERO_STEP_BYTES)
-        }
-    }
-
-    /// Returns how many zero bytes to preallocate after a write of `bytes` bytes that ends at file position `end`.
-    fn zeros_for(&self, end: u64, bytes: u64) -> u64 {
-        let small = bytes < self.options.zero_ahead_below_bytes;
-        if !small || end <= self.active.zeroed_bytes {
-            return 0;
-        }
-        let step = self.active.zero_step_bytes.min(self.options.zero_ahead_bytes);
-        // Round up to a multiple of the step, so that a barely used partition takes only one block.
-        let ahead = end.checked_next_multiple_of(step).map_or(0, |whole| whole - end);
-        ahead.min(self.active_bytes_max().saturating_sub(end))
-    }
-
     /// Syncs the active segment's data file and advances the durable position.
     pub(super) fn sync_active(&mut self) -> Result<(), LogError> {
         let mark = self.active.mark();
-        self.health.sync_store(self.active.store.as_ref(), &self.active.segment.path)?;
+        let store = self.written_store()?;
+        self.health.sync_store(store.as_ref(), &self.active.segment.path)?;
         self.durable = mark;
         self.active.has_unsynced_truncation = false;
         self.journal_membership.iter_mut().for_each(PerLogJournalHandle::segment_synced);

@@ -64,16 +64,16 @@ impl Log {
             return Err("the term before the first entry is lost".into());
         }
         let last_run = found.segments.iter().rev().find_map(|segment| segment.terms.last());
-        expect_equal(
-            "the last term",
-            self.last_term,
-            last_run.map_or(found.previous_term, |(_, term)| *term),
-        )?;
+        // The journal has the entries in the tail, and their terms.
+        if self.active.segment.tail.start().is_none() {
+            let last_term = last_run.map_or(found.previous_term, |(_, term)| *term);
+            expect_equal("the last term", self.last_term, last_term)?;
+        }
         self.compare_with_checkpoint(found.checkpoint.as_ref())?;
 
         let segments = self.view.segments.load_full();
         let in_memory: Vec<_> =
-            segments.iter().map(|it| (it.base, it.first_index, it.extent())).collect();
+            segments.iter().map(|it| (it.base, it.first_index, it.written_extent())).collect();
         let on_disk =
             found.segments.iter().map(|it| (it.base, it.first_index, it.extent)).collect();
         expect_equal("the list of segments", in_memory, on_disk)?;
@@ -103,7 +103,11 @@ impl Log {
         found: &SegmentRecoveryFindings,
     ) -> Result<(), String> {
         let frames = self.read_frames(disk, found)?;
-        expect_equal("the number of entries", segment.extent().entries, frames.len() as u64)?;
+        expect_equal(
+            "the number of entries",
+            segment.written_extent().entries,
+            frames.len() as u64,
+        )?;
         let mut terms: Vec<_> = frames.iter().map(|it| (it.header.index, it.header.term)).collect();
         terms.dedup_by_key(|(_, term)| *term);
         expect_equal("the recovered list of terms", &found.terms, &terms)?;

@@ -15,7 +15,7 @@ impl Log {
     /// Releases the data that the last append, of `appended_bytes`, has moved out of the active segment's cached tail.
     pub fn drop_behind(&self, appended_bytes: u64) {
         let segment = &self.active.segment;
-        self.active.store.release_cache(released_range(segment.extent().bytes, appended_bytes));
+        self.active.release_cache(released_range(segment.extent().bytes, appended_bytes));
     }
 }
 

@@ -342,12 +342,11 @@ impl FrameEncoder {
     }
 
     /// Returns the encoded frames as byte slices for one vectored write, in order.
-    pub fn parts(&self) -> Vec<&[u8]> {
-        let part = |part| match part {
+    pub fn parts(&self) -> impl Iterator<Item = &[u8]> {
+        self.parts.iter().map(|part| match part {
             &VectoredWriteSlice::Head { start, end } => &self.head[start..end],
             VectoredWriteSlice::User(bytes) => &bytes[..],
-        };
-        self.parts.iter().map(part).collect()
+        })
     }
 
     /// Encodes `entry` as the next frame. Its records get offsets from `base` on, and its batches get the entry's term

@@ -10,7 +10,7 @@ use super::buffer::PooledReadBuffer;
 use super::entry::{Chunk, ReadMode, ReadOutcome};
 use super::frame::{self, FrameHeader, HEADER_BYTES};
 use super::segment::Segment;
-use super::view::{TRUSTED_BYTES_MAX, fill};
+use super::view::TRUSTED_BYTES_MAX;
 use duramen_model::Offset;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
@@ -174,7 +174,7 @@ impl PartialFrameReader<'_> {
     }
 
     fn fill(&self, bytes: &mut [u8], at: usize) -> Result<(), PartialReadAbortReason> {
-        match fill(self.segment, bytes, self.position + at as u64, self.mode) {
+        match self.segment.fill(bytes, self.position + at as u64, self.mode) {
             Ok(true) => Ok(()),
             Ok(false) => Err(PartialReadAbortReason::NeedsBlocking),
             Err(_) => Err(PartialReadAbortReason::ReadWhole),

@@ -61,7 +61,7 @@ impl Log {
         let segment = self.active.segment.clone();
         let room = self.active_bytes_max() - self.active.zeroed_bytes;
         let step = budget.min(self.options.zero_ahead_bytes).min(room);
-        zeros::write_after(&*self.active.store, &[], step, self.active.zeroed_bytes)
+        zeros::write_after(&*self.written_store()?, &[], step, self.active.zeroed_bytes)
             .map_err(|source| self.io_error("write", &segment.path, source))?;
         self.active.zeroed_bytes += step;
         // Sync now, so that the next append's sync is fast.

@@ -1,5 +1,5 @@
 //! The commit log library. [`Log`] is the writer: it is synchronous, has a single owner, and works on a [`disk::Disk`]
-//! and a clock. Any number of threads read through a [`LogView`] without a lock. Start reading in `commit_log.rs` for
+//! and a clock. Any number of threads read through a [`LogView`], and never wait for a write. Start reading in `commit_log.rs` for
 //! writes, and in `view.rs` for reads.
 //!
 //! Terms: a *record batch* is a group of records in Kafka's format, and a *frame* is one Raft entry on disk. A *store*
@@ -47,6 +47,7 @@ pub mod producers;
 pub mod scrub;
 pub mod stable;
 
+mod active;
 mod background;
 mod buffer;
 mod cancellable_write;
@@ -78,6 +79,7 @@ mod seek;
 mod segment;
 mod space;
 mod spare;
+mod tail;
 mod time_index;
 mod to_object;
 pub mod token_file;

@@ -1,8 +1,9 @@
 //! The repair phase of log recovery. Before the log is used, it durably makes the repairs that the read-only inspection
 //! in `recovery_plan.rs` has planned. If a crash interrupts a repair, the next recovery plans that repair again.
 
+use super::active::ActiveSegment;
 use super::checkpoint::LogRecoveryCheckpoint;
-use super::commit_log::{ActiveSegment, RecoveredLogState, sync_failed, write_failed};
+use super::commit_log::{RecoveredLogState, sync_failed, write_failed};
 use super::control::{InjectedLogBug, is_injected};
 use super::disk::{Disk, DiskFile};
 use super::entry::Recovered;
@@ -164,12 +165,9 @@ impl LogRecoveryRunner<'_> {
         let known = survey.checkpoint.as_ref().filter(|known| known.mark.base == active_base);
         let since = known.map_or_else(|| clock.wall(), |known| known.segment_created_at);
         let segment = segments.last().expect("at least the active one").clone();
+        let mut active = ActiveSegment::new(segment, zeroed_bytes, since);
         // The previous writer may have crashed in the middle of a truncation.
-        let has_unsynced_truncation = !is_injected(InjectedLogBug::IgnoreRemains);
-        let active = ActiveSegment {
-            has_unsynced_truncation,
-            ..ActiveSegment::new(segment, zeroed_bytes, since)
-        };
+        active.has_unsynced_truncation = !is_injected(InjectedLogBug::IgnoreRemains);
         let persisted = survey.checkpoint.unwrap_or_else(|| LogRecoveryCheckpoint {
             log_start: recovered.log_start,
             ..LogRecoveryCheckpoint::default()

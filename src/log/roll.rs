@@ -4,7 +4,8 @@
 //! and continue writing. A segment with a successor is therefore known to be synced, and a crash between any two steps
 //! leaves a log that recovery can read.
 
-use super::commit_log::{ActiveSegment, Log, sync_failed, write_failed};
+use super::active::ActiveSegment;
+use super::commit_log::{Log, sync_failed, write_failed};
 use super::disk::Disk;
 use super::error::{LogError, is_full};
 use super::index::SegmentIndex;
@@ -81,8 +82,9 @@ impl Log {
 
     /// Trims the unused space from the old segment's files. Disk-full errors are ignored, because untrimmed files only
     /// make the next recovery slower.
-    fn seal_active(&self) -> Result<(), LogError> {
-        let ActiveSegment { segment: old, store, index, .. } = &self.active;
+    fn seal_active(&mut self) -> Result<(), LogError> {
+        let store = self.written_store()?;
+        let ActiveSegment { segment: old, index, .. } = &self.active;
         let extent = old.extent();
         ignore_disk_full(index.seal(extent.entries))
             .map_err(|source| write_failed("trim", &index.path, source))?;

@@ -1,8 +1,8 @@
 //! The state of a segment that the writer shares with readers: its files, and its *extent*, the part that readers may
 //! access.
 //!
-//! Invariant: the writer writes the data file and the index before it publishes a new extent. A reader loads the extent
-//! first, so everything within that extent is complete.
+//! Invariant: the writer adds to the data file or its tail, and to the index, before it publishes a new extent.
+//! A reader loads the extent first, so everything within that extent is complete.
 
 use super::disk::{CachedFile, Disk, DiskFile};
 use super::entry::ReadMode;
@@ -10,6 +10,7 @@ use super::error::LogError;
 use super::frame::{FrameHeader, HEADER_BYTES};
 use super::frame_part::ReadPositionCache;
 use super::index::SegmentIndex;
+use super::tail::SegmentTail;
 use super::time_index::TimeIndex;
 use duramen_hooks::coverage_point;
 use duramen_model::{Offset, RaftIndex};
@@ -72,6 +73,8 @@ pub(super) struct Segment {
     pub first_index: RaftIndex,
     pub path: PathBuf,
     pub store: CachedFile<Arc<dyn DiskFile>>,
+    /// The frames that follow those in the data file. Only the active segment has any.
+    pub tail: SegmentTail,
     pub index: CachedFile<SegmentIndex>,
     /// The time index. It is loaded on first use, and always present for the active segment.
     time_index: OnceLock<TimeIndex>,
@@ -147,6 +150,7 @@ impl Segment {
             first_index,
             path: store.0.clone(),
             store: CachedFile::new(disk, store.0, store.1),
+            tail: SegmentTail::default(),
             index: CachedFile::new(disk, index.path.clone(), index),
             time_index: cell,
             is_index_suspect: AtomicBool::new(false),
@@ -159,6 +163,13 @@ impl Segment {
     /// Returns how much of the segment is visible to readers: its entry count, size in bytes and next offset.
     pub fn extent(&self) -> SegmentEndPosition {
         self.published.load()
+    }
+
+    /// Returns the part of the extent that is in the data file.
+    pub fn written_extent(&self) -> SegmentEndPosition {
+        // In the other order, the extent could include frames of a tail that has begun in between.
+        let extent = self.extent();
+        self.tail.start().unwrap_or(extent)
     }
 
     /// Makes newly appended entries visible to readers. Only the log's writer may call this.
@@ -201,11 +212,24 @@ impl Segment {
         }
     }
 
-    /// Fills `buffer` from the data file. Blocks on disk I/O.
+    /// Fills `buffer` with the segment's bytes. Blocks on disk I/O.
     pub fn read_at(&self, buffer: &mut [u8], position_bytes: u64) -> Result<(), LogError> {
-        self.open_store()
-            .and_then(|store| store.read_at(buffer, position_bytes))
-            .map_err(|source| self.read_failed(position_bytes, source))
+        self.fill(buffer, position_bytes, ReadMode::Blocking).map(drop)
+    }
+
+    /// Fills `buffer` with the segment's bytes. Returns `Ok(false)` if the read would block and `mode` forbids that.
+    pub fn fill(&self, buffer: &mut [u8], position: u64, mode: ReadMode) -> Result<bool, LogError> {
+        let written = self.tail.read(buffer, position);
+        let read = match mode {
+            _ if written.is_empty() => Ok(true),
+            ReadMode::Blocking => {
+                self.open_store().and_then(|store| store.read_at(written, position)).map(|()| true)
+            }
+            ReadMode::Cached => {
+                self.store.get().map_or(Ok(false), |store| store.read_cached_at(written, position))
+            }
+        };
+        read.map_err(|source| self.read_failed(position, source))
     }
 
     /// Returns the index of the last Raft entry visible to readers, or `first_index - 1` if the segment is empty.

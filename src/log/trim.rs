@@ -6,9 +6,10 @@
 //! The checkpoint is updated before anything is removed. After a crash, recovery therefore does not report the removed
 //! records as lost, and the log's start offset never moves backwards.
 
+use super::active::ActiveSegment;
 use super::background::SegmentRemoval;
 use super::checkpoint::{DurableLogPosition, LogRecoveryCheckpoint};
-use super::commit_log::{ActiveSegment, Log, sync_failed, write_failed};
+use super::commit_log::{Log, sync_failed, write_failed};
 use super::early_roll::is_surplus_segment;
 use super::entry::Removed;
 use super::error::LogError;
@@ -356,13 +357,7 @@ impl Log {
     ) -> Result<(), LogError> {
         let mut outcome = checkpoint.write(self.disk.as_ref(), &self.directory);
         if outcome.as_ref().is_err_and(LogError::is_disk_full) {
-            let segment = &self.active.segment;
-            let bytes = segment.extent().bytes;
-            self.active
-                .store
-                .set_len(bytes)
-                .map_err(|source| write_failed("trim", &segment.path, source))?;
-            self.active.zeroed_bytes = bytes;
+            self.trim_store()?;
             self.drop_spare()?;
             for segment in obsolete {
                 self.remove_time_file(segment)?;
@@ -387,6 +382,7 @@ impl Log {
     /// Durably removes all entries after `index`, which must not be beyond the log's last entry.
     pub(super) fn cut_after(&mut self, index: RaftIndex) -> Result<(), LogError> {
         self.cancel_checkpoint()?;
+        self.write_tail()?;
         let segments = self.view.segments.load_full();
         let next = index.next();
         let behind = segments.partition_point(|segment| segment.first_index <= next);
@@ -438,8 +434,9 @@ impl Log {
                 .map_err(|source| sync_failed(&self.directory, source))?;
         }
         let active = ActiveSegment::new(segment.clone(), extent.bytes, since);
+        let store =
+            segment.open_store().map_err(|source| write_failed("cut", &kept.path, source))?;
         for end_bytes in truncation_steps(kept, extent)? {
-            let store = &active.store;
             store
                 .set_len(end_bytes)
                 .map_err(|source| write_failed("cut", &segment.path, source))?;

@@ -1,4 +1,4 @@
-//! Reads the log from any thread, without a lock and without involving the writer.
+//! Reads the log from any thread, without involving the writer.
 //!
 //! A view is a list of segments behind an atomic pointer. If retention deletes a segment during a read, the read still
 //! succeeds on the open files. If the disk's cache had closed them, the read is repeated on the new list.
@@ -206,7 +206,7 @@ fn read_segment(
             },
         };
         let mut bytes = PooledReadBuffer::take(run.bytes);
-        if !fill(segment, &mut bytes, run.position, mode)? {
+        if !segment.fill(&mut bytes, run.position, mode)? {
             return Ok(ReadOutcome::NeedsBlocking);
         }
         let index = RaftIndex(segment.first_index.0 + run.first);
@@ -233,20 +233,6 @@ fn read_segment(
             return Ok(ReadOutcome::AtEnd);
         }
     }
-}
-
-/// Fills `bytes` from the segment's data file. Returns `Ok(false)` if the read would block and `mode` forbids that.
-pub(super) fn fill(
-    segment: &Segment,
-    bytes: &mut [u8],
-    position: u64,
-    mode: ReadMode,
-) -> Result<bool, LogError> {
-    if mode == ReadMode::Blocking {
-        return segment.read_at(bytes, position).map(|()| true);
-    }
-    let Some(store) = segment.store.get() else { return Ok(false) };
-    store.read_cached_at(bytes, position).map_err(|source| segment.read_failed(position, source))
 }
 
 /// Uses the segment index to compute the byte range to read for the records from `from` on. Returns `None` if the index

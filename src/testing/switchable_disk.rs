@@ -4,6 +4,7 @@
 use duramen_log::disk::{Disk, DiskFile, Map};
 use std::fmt;
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -140,9 +141,9 @@ impl DiskFile for FileWithSimulatedPowerLoss {
         self.file.set_len(len_bytes)
     }
 
-    fn allocate(&self, len_bytes: u64) -> io::Result<()> {
+    fn allocate(&self, range: Range<u64>) -> io::Result<()> {
         self.switch.check()?;
-        self.file.allocate(len_bytes)
+        self.file.allocate(range)
     }
 
     fn map(&self, len_bytes: usize) -> io::Result<Box<dyn Map>> {

@@ -4,7 +4,7 @@ use crate::harness::binary::{Binary, http, run, serve};
 use duramen::log::disk::sim::{CrashMode, DiskCall, Fault};
 use duramen::log::disk::{Disk, RealDisk, SimDisk};
 use duramen::log::journal::JournalFiles;
-use duramen::testing::{TestNode, block_on, until_ok};
+use duramen::testing::{Cluster, LoadPlan, TestNode, block_on, until_ok};
 use duramen_api::partition::{PartitionApi, PartitionState};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_model::{Offset, Record, Timestamp};
@@ -294,4 +294,63 @@ fn a_file_stays_for_a_partition_that_is_out_of_service_and_explain_says_so() {
         if output.status.success() { Ok(()) } else { Err(output) }
     });
     until_ok("the file is erased", || if files() == 0 { Ok(()) } else { Err("it is there") });
+}
+
+/// Appends until a crash would leave records only in the journal, and returns the number of rounds.
+fn append_to_tails(node: &TestNode) -> u64 {
+    let has_tail = || {
+        let size = metric(node, "duramen_memory_used_bytes{pool=\"entries\"}");
+        size > 0 && metric(node, "duramen_journal_logs") == u64::from(PARTITIONS)
+    };
+    append_until(node, 0, "the logs keep entries in memory", has_tail)
+}
+
+#[test]
+fn a_log_that_panics_takes_its_tail_from_the_journal_and_idle_logs_write_theirs() {
+    simulate(|| {
+        let node = node_with_topic(&SimDisk::new());
+        let rounds = append_to_tails(&node);
+        let panic = duramen_observe::MessageFault::Panic("injected".into());
+        node.on_message("busy/0/log/flush", "Write", 1, panic);
+        block_on(node.partition("busy", 0).propose_records(record(rounds)).unwrap()).unwrap_err();
+        node.until("the log is opened again", |node| {
+            metric(node, "duramen_journal_replayed_entries_total") > 0
+        });
+        assert_all_have(&node, rounds);
+        node.until("no tail is left", |node| {
+            metric(node, "duramen_memory_used_bytes{pool=\"entries\"}") == 0
+        });
+    });
+}
+
+#[test]
+fn only_a_single_node_starts_after_a_crash_and_the_deletion_of_its_journal() {
+    for nodes in [1, 3] {
+        let mut cluster = Cluster::start(nodes);
+        let loads = ["one", "two"].map(|topic| {
+            cluster.create_topic(topic, 1, nodes as u32);
+            cluster.load(topic, LoadPlan { producers: 2, consumers: 0, ..LoadPlan::default() })
+        });
+        let marker = cluster.node(1).data_dir().join("NEEDS_JOURNAL");
+        cluster.until("the first node needs its journal", |_| marker.exists());
+        drop(loads);
+        cluster.crash(1);
+        let stopped = cluster.stopped(1);
+        let home = stopped.data_dir().to_str().unwrap();
+        let dump = run(&["segment", "dump", home], b"");
+        assert!(String::from_utf8_lossy(&dump.stderr).contains("only in the node's journal"));
+        std::fs::remove_file(stopped.data_dir().join("JOURNAL")).unwrap();
+        let _missing = std::fs::remove_dir_all(stopped.data_dir().join("journal"));
+        assert!(!run(&["segment", "verify", home], b"").status.success());
+        let dry_run = run(&["serve", "--dry-run", "--data-dir", home], b"");
+        let printed = String::from_utf8_lossy(&dry_run.stderr);
+        assert!(printed.contains("deleted after an unclean stop"), "{printed}");
+        assert_eq!(dry_run.status.success(), nodes == 1, "{printed}");
+        match stopped.try_start() {
+            Ok(_) => assert_eq!(nodes, 1),
+            Err(error) => {
+                assert!(nodes > 1 && error.to_string().contains("deleted after an unclean stop"));
+            }
+        }
+    }
 }

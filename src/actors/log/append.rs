@@ -35,7 +35,7 @@ pub(super) struct AppendNotYetReportedToRaft {
     pending_guard: Option<CounterIncrementGuard>,
 }
 
-/// An append whose entries are written, but are not durable until the journal's next group commit (sync round).
+/// An append whose entries are in the log, but are not durable until the journal's next group commit (sync round).
 pub(super) struct AppendAwaitingJournalSync(AppendNotYetReportedToRaft, Appended);
 
 impl OpenLogWithJobState {
@@ -52,8 +52,10 @@ impl OpenLogWithJobState {
         let durability = self.durability_of(&entries);
         let bytes = bytes_of(&entries);
         let is_small = hard_state.is_none() && install.is_none() && bytes < LARGE_APPEND_BYTES;
-        let wants_journal =
-            is_small && pending_guard.is_some() && self.plan.io_pool.rounds.is_worthwhile(bytes);
+        let wants_journal = is_small
+            && durability == Durability::Fsync
+            && pending_guard.is_some()
+            && self.plan.io_pool.rounds.is_worthwhile(bytes);
         if !is_small || durability == Durability::Fsync && !wants_journal {
             slot.may_block();
         }
@@ -62,7 +64,8 @@ impl OpenLogWithJobState {
         let measurement = FlushMeasurement::begin(&self.plan, &entries, traces, queued_at);
         let append = AppendNotYetReportedToRaft { number, measurement, pending_guard };
         let reset_to = install.as_ref().map(|install| install.start.index);
-        let appended = match self.write(hard_state.as_ref(), install, &entries, slot) {
+        let appended = match self.write(hard_state.as_ref(), install, &entries, wants_journal, slot)
+        {
             Ok(Some(appended)) => appended,
             Ok(None) => {
                 let nothing =
@@ -141,6 +144,7 @@ impl OpenLogWithJobState {
         hard_state: Option<&HardState>,
         install: Option<Box<SnapshotToInstall>>,
         entries: &[Entry],
+        wants_journal: bool,
         slot: &mut PoolThreadHandle<'_>,
     ) -> Result<Option<Appended>, LogError> {
         self.set_wait_reason(Wait::Write);
@@ -171,7 +175,7 @@ impl OpenLogWithJobState {
             slot.may_block();
         }
         let _running = rolls.then(|| self.plan.begin_background_work(Work::NewSegment));
-        let appended = self.append_entries(entries);
+        let appended = self.append_entries(entries, wants_journal);
         if rolls || appended.is_err() {
             inspect_log(&self.log);
         }

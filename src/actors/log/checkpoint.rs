@@ -42,9 +42,12 @@ impl CheckpointProgress {
 
 impl OpenLogWithJobState {
     /// Starts a sync of the active segment, which ends with [`Report::SegmentSynced`].
-    pub(super) fn begin_segment_sync(&self) {
-        let sync = self.log.begin_sync();
+    pub(super) fn begin_segment_sync(&mut self) -> Result<(), LogWorkerFailure> {
+        let fence = self.fence.clone();
+        let _fenced = fence.enter()?;
+        let sync = self.log.begin_sync()?;
         self.run_in_background(Work::SegmentSync, move |worker| run_sync(sync, worker));
+        Ok(())
     }
 
     /// Starts a checkpoint, which ends with [`Report::CheckpointDone`]. That report returns `followers` to the actor.
@@ -60,6 +63,7 @@ impl OpenLogWithJobState {
         let has_transactions =
             producers.as_ref().is_some_and(|(_, table)| table.has_transactions());
         let sync = (self.log.needs_journal() || has_transactions).then(|| self.log.begin_sync());
+        let sync = sync.transpose()?;
         if sync.is_some() {
             inspect_log(&self.log);
         }

@@ -24,7 +24,7 @@ const PREPARE_FROM_BYTES: u64 = 64 << 10;
 /// The maximum number of bytes that one preallocation step writes.
 const PREPARE_BYTES: u64 = 1 << 20;
 
-/// The next thing that a log does if it stays idle: preallocate disk blocks, or free its buffers.
+/// The next thing that a log does if it stays idle: preallocate disk blocks, or write its tail and free its buffers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum IdleLogAction {
     Preallocate,
@@ -61,7 +61,13 @@ impl OpenLogWithJobState {
                         guard,
                     ))
                 }
-                Some((IdleLogAction::FreeBuffers, _)) | None => None,
+                Some((IdleLogAction::FreeBuffers, _)) => {
+                    let fence = self.fence.clone();
+                    let _fenced = fence.enter()?;
+                    self.log.write_tail()?;
+                    None
+                }
+                None => None,
             };
         }
         Ok(())

@@ -282,7 +282,7 @@ impl OpenLogWithJobState {
             LogJob::Append(append) => self.append(append, queued_at, pending_guard, slot)?,
             LogJob::Wait(_) if is_overtaken => {}
             LogJob::Wait(_) => self.worker.reports.to_raft(WaitOver),
-            LogJob::Sync => self.begin_segment_sync(),
+            LogJob::Sync => self.begin_segment_sync()?,
             LogJob::FinishSync(synced) => self.log.finish_sync(&synced),
             LogJob::AwaitSpace { needed_bytes } => {
                 // Wait for at least as much space as the rejected append needed, or the next append would find the disk

@@ -11,9 +11,14 @@ use duramen_raft::HardState;
 
 impl OpenLogWithJobState {
     /// Appends entries. If the disk is full, retries with the disk reserve for entries that are needed to commit or to
-    /// free space.
-    pub fn append_entries(&mut self, entries: &[Entry]) -> Result<Appended, LogError> {
-        let appended = self.log.append(entries);
+    /// free space. Entries for the journal may stay in memory.
+    pub fn append_entries(
+        &mut self,
+        entries: &[Entry],
+        wants_journal: bool,
+    ) -> Result<Appended, LogError> {
+        let appended =
+            if wants_journal { self.log.append_to_tail(entries) } else { self.log.append(entries) };
         if !appended.as_ref().is_err_and(LogError::is_disk_full) {
             return appended;
         }

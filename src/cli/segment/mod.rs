@@ -4,6 +4,7 @@ mod cold;
 mod journal;
 mod verify;
 
+use crate::cli::store_flags::note;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use duramen_commands::support::path::path;
@@ -15,6 +16,7 @@ use duramen_log::batch::{BatchLimits, records};
 use duramen_log::disk::RealDisk;
 use duramen_log::frame::FrameKind;
 use duramen_log::inspect::{self, DumpedFrame};
+use duramen_log::journal::marker;
 use duramen_model::{Offset, Record};
 use serde_json::json;
 use std::error::Error;
@@ -35,7 +37,8 @@ pub struct SegmentArgs {
 #[derive(Debug, Subcommand)]
 enum SegmentCommand {
     /// Print the contents of a log's files, stopping at the first damage. The batches in cold files (which hold
-    /// compacted or fixed-length records) come first, followed by the frames in segments.
+    /// compacted or fixed-length records) come first, followed by the frames in segments. Entries that
+    /// only the node's journal has are left out.
     Dump {
         /// A segment's store file, a cold file, a log directory, or a data directory (to dump its topic `log`).
         #[arg(value_parser = path())]
@@ -92,6 +95,13 @@ fn dump(path: &Path, as_json: bool, with_records: bool) -> Result<(), Failure> {
     let cold_files = cold::files(path).map_err(|error| unreadable(&error))?;
     let frames = (!cold::is_file(path)).then(|| inspect::dump(Arc::new(RealDisk), path));
     let frames = frames.transpose().map_err(|error| unreadable(&error))?;
+    let absolute = std::path::absolute(path).unwrap_or_default();
+    if absolute.ancestors().any(|directory| marker::exists(&RealDisk, directory)) {
+        note(
+            "the newest entries may be only in the node's journal, and are then missing here: a clean stop \
+             of the node writes them to the segments",
+        );
+    }
     let mut output = stdout::buffered()?;
     let for_terminal = std::io::stdout().is_terminal();
     let mut print = |text: &mut Vec<u8>| {

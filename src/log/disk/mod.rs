@@ -93,9 +93,9 @@ pub trait DiskFile: Send + Sync + fmt::Debug + 'static {
     fn release_cache(&self, _range: Range<u64>) {}
     /// Shortens or lengthens the file.
     fn set_len(&self, len_bytes: u64) -> io::Result<()>;
-    /// Allocates disk blocks for the first `len_bytes` bytes, and extends the file if it is shorter
-    /// (`posix_fallocate`). On a copy-on-write file system, writing to those blocks may still run out of space.
-    fn allocate(&self, len_bytes: u64) -> io::Result<()>;
+    /// Allocates disk blocks for a range, and extends the file if it is shorter (`posix_fallocate`). On a copy-on-write
+    /// file system, writing to those blocks may still run out of space.
+    fn allocate(&self, range: Range<u64>) -> io::Result<()>;
     /// Returns the disk space that the file occupies. That is less than its length if it is sparse or compressed.
     fn occupied_bytes(&self) -> io::Result<u64> {
         self.len()

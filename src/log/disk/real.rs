@@ -180,19 +180,21 @@ impl DiskFile for RealFile {
         self.file.set_len(len_bytes)
     }
 
-    fn allocate(&self, len_bytes: u64) -> io::Result<()> {
-        if len_bytes == 0 {
+    fn allocate(&self, range: Range<u64>) -> io::Result<()> {
+        if range.is_empty() {
             return Ok(()); // The kernel refuses an empty range.
         }
-        // Outside Linux, `fallocate` would also truncate a file that is longer than `len_bytes`.
+        // Outside Linux, `fallocate` would also truncate a file that extends beyond the range.
         if !cfg!(target_os = "linux") {
-            return self.allocate_by_writing(len_bytes);
+            return self.allocate_by_writing(range.end);
         }
+        let len_bytes = range.end - range.start;
         loop {
-            match rustix::fs::fallocate(&self.file, FallocateFlags::empty(), 0, len_bytes) {
+            match rustix::fs::fallocate(&self.file, FallocateFlags::empty(), range.start, len_bytes)
+            {
                 Ok(()) => return Ok(()),
                 Err(Errno::INTR) => {}
-                Err(Errno::OPNOTSUPP | Errno::NOSYS) => return self.allocate_by_writing(len_bytes),
+                Err(Errno::OPNOTSUPP | Errno::NOSYS) => return self.allocate_by_writing(range.end),
                 Err(error) => return Err(error.into()),
             }
         }
@@ -402,7 +404,7 @@ mod tests {
     #[allow(clippy::disallowed_methods, reason = "only the system knows which pages are in memory")]
     fn a_map_at_rest_holds_what_was_stored_and_no_page() {
         let file = RealFile::of(tempfile::tempfile().unwrap());
-        file.allocate(3 * 4096).unwrap();
+        file.allocate(0..3 * 4096).unwrap();
         let map = memmap2::MmapOptions::new().len(3 * 4096).map_raw(&file.file).unwrap();
         let map = RealMemoryMap { map };
         let resident_kib = || {

@@ -167,8 +167,8 @@ impl DiskFile for StallTrackingDisk<Arc<dyn DiskFile>> {
         self.pending.track_call(|| self.inner.set_len(len_bytes))
     }
 
-    fn allocate(&self, len_bytes: u64) -> io::Result<()> {
-        self.pending.track_call(|| self.inner.allocate(len_bytes))
+    fn allocate(&self, range: Range<u64>) -> io::Result<()> {
+        self.pending.track_call(|| self.inner.allocate(range))
     }
 
     fn occupied_bytes(&self) -> io::Result<u64> {

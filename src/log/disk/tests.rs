@@ -125,11 +125,11 @@ fn allocation_lengthens_by_zeros_and_never_shortens() {
     on_both(|disk, root| {
         let file = disk.create_new(&root.join("file")).unwrap();
         file.write_at(&[b"abc"], 0).unwrap();
-        file.allocate(10_000).unwrap();
+        file.allocate(0..10_000).unwrap();
         assert_eq!(file.len().unwrap(), 10_000);
         assert_eq!(&content(&*file)[..4], b"abc\0");
-        file.allocate(5).unwrap();
-        file.allocate(0).unwrap();
+        file.allocate(0..5).unwrap();
+        file.allocate(0..0).unwrap();
         assert_eq!(file.len().unwrap(), 10_000);
     });
 }
@@ -158,7 +158,7 @@ fn a_removed_file_stays_usable_through_handles_and_maps() {
     on_both(|disk, root| {
         let path = root.join("file");
         let file = disk.create_new(&path).unwrap();
-        file.allocate(4096).unwrap();
+        file.allocate(0..4096).unwrap();
         let map = file.map(4096).unwrap();
         disk.remove(&path).unwrap();
         disk.sync_dir(root).unwrap();
@@ -176,7 +176,7 @@ fn a_removed_file_stays_usable_through_handles_and_maps() {
 fn a_map_and_the_file_show_the_same_bytes() {
     on_both(|disk, root| {
         let file = disk.create_new(&root.join("file")).unwrap();
-        file.allocate(8192).unwrap();
+        file.allocate(0..8192).unwrap();
         let map = file.map(8000).unwrap();
         assert_eq!((map.len(), map.is_empty()), (8000, false));
         map.store(4090, b"across pages");
@@ -194,7 +194,7 @@ fn a_map_and_the_file_show_the_same_bytes() {
 fn one_thread_may_store_while_others_load() {
     on_both(|disk, root| {
         let file = disk.create_new(&root.join("file")).unwrap();
-        file.allocate(4096).unwrap();
+        file.allocate(0..4096).unwrap();
         let map = file.map(4096).unwrap();
         thread::scope(|scope| {
             scope.spawn(|| (0..4096).for_each(|at| map.store(at, &[1])));
@@ -212,7 +212,7 @@ fn one_thread_may_store_while_others_load() {
 fn a_map_longer_than_the_file_is_refused() {
     on_both(|disk, root| {
         let file = disk.create_new(&root.join("file")).unwrap();
-        file.allocate(4096).unwrap();
+        file.allocate(0..4096).unwrap();
         assert_eq!(file.map(4097).unwrap_err().kind(), ErrorKind::InvalidInput);
     });
 }
@@ -221,7 +221,7 @@ fn a_map_longer_than_the_file_is_refused() {
 fn a_range_outside_a_map_panics() {
     on_both(|disk, root| {
         let file = disk.create_new(&root.join("file")).unwrap();
-        file.allocate(4096).unwrap();
+        file.allocate(0..4096).unwrap();
         let map = file.map(4096).unwrap();
         for at in [4090, usize::MAX] {
             let outside = std::panic::AssertUnwindSafe(|| map.store(at, b"0123456789"));

@@ -4,7 +4,7 @@
 
 use super::ages::slots_in;
 use super::writer::{Journal, JournalWriterState};
-use super::{FOLDER, LogKey, file_path};
+use super::{FOLDER, LogKey, file_path, marker};
 use crate::LogError;
 use crate::commit_log::{sync_failed, write_failed};
 use duramen_hooks::coverage_point;
@@ -94,6 +94,9 @@ impl Journal {
         // list on disk may name files that the list in memory does not.
         self.write_list(&listed, salt)?;
         coverage_point!("journal.unlisted-before-erase");
+        if kept.is_empty() {
+            marker::remove(&*self.disk, &self.data_dir);
+        }
         self.state.lock().contents.files = kept;
         let mut unlinked = Vec::new();
         for path in slots_in(to_erase).map(|slot| file_path(&self.data_dir, slot)) {

@@ -5,7 +5,7 @@
 
 use super::list::{JournalFileList, JournalFileListEntry};
 use super::round::{self, ALIGN_BYTES, HEADER_BYTES, JournalWriteHeader, JournaledLogEntry};
-use super::{FILES_MAX, LogKey, file_path};
+use super::{FILES_MAX, LogKey, file_path, marker};
 use crate::disk::{Disk, DiskFile};
 use crate::{Entry, LogError};
 use duramen_model::RaftIndex;
@@ -57,7 +57,7 @@ impl JournalFiles {
             let mut paths = (0..FILES_MAX).map(|slot| file_path(data_dir, slot));
             return match paths.find(|path| disk.exists(path).unwrap_or(false)) {
                 Some(_) => Err(damaged(&JournalFileList::path(data_dir), "it is missing")),
-                None => Ok(Self::default()),
+                None => marker::check(disk, data_dir).map(|()| Self::default()),
             };
         };
         let mut files = Vec::new();

@@ -7,6 +7,7 @@ use super::writer::JournalSyncedFlag;
 use super::{Journal, JournalFiles, LogKey};
 use crate::control::{InjectedLogBug, is_injected};
 use crate::disk::Disk;
+use crate::tail::TailMemory;
 use crate::{Entry, Log, LogError, Priority, Recovered, Synced, stable};
 use duramen_hooks::coverage_point;
 use duramen_model::{RaftIndex, Term};
@@ -48,6 +49,15 @@ impl PerLogJournalHandle {
             self.staged = None;
             self.journal.release(self.key);
         }
+    }
+
+    pub(crate) fn tail_memory(&self) -> &TailMemory {
+        &self.journal.tail_memory
+    }
+
+    /// Returns whether the journal is turned on, and not closed yet.
+    pub fn is_allowed(&self) -> bool {
+        self.journal.is_allowed.load(Ordering::SeqCst)
     }
 
     /// Returns the number of bytes that the journal has written since start-up.

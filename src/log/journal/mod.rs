@@ -1,15 +1,16 @@
 //! The node's journal, which makes the small appends of many logs durable with a single sync.
 //! `docs/dev/formats/journal.md` describes the file format.
 //!
-//! A log writes its entries to its segment as usual, and also copies them into the journal's next group commit, called
-//! a *round* ([`super::Log::stage`]). [`Journal::sync`] writes and syncs the round. The journal keeps the copies until
-//! the log has synced its segment. After a crash, the log restores its missing entries from them
-//! ([`super::Log::join`]).
+//! A log keeps its new entries in memory ([`super::Log::append_to_tail`]), and copies them into the journal's next group
+//! commit, called a *round* ([`super::Log::stage`]). [`Journal::sync`] writes and syncs the round. The journal keeps the
+//! copies until the log has written and synced its segment. After any unclean stop, the log restores its missing entries
+//! from them ([`super::Log::join`]).
 
 mod ages;
 mod erase;
 mod files;
 mod list;
+pub mod marker;
 mod member;
 mod pins;
 mod round;

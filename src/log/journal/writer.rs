@@ -6,13 +6,15 @@ use super::files::{JournalFiles, OpenJournalFile};
 use super::list::{JournalFileList, JournalFileListEntry};
 use super::pins::JournalFilePins;
 use super::round::{self, COPY_HEADER_BYTES, HEADER_BYTES, JournalWriteHeader};
-use super::{FILES_MAX, FOLDER, JournalOptions, LogKey, file_path};
+use super::{FILES_MAX, FOLDER, JournalOptions, LogKey, file_path, marker};
 use crate::commit_log::{sync_failed, write_failed};
 use crate::control::{InjectedLogBug, is_injected};
 use crate::disk::{Disk, DiskFile};
 use crate::error::is_full;
+use crate::tail::TailMemory;
 use crate::{Entry, LogError, Priority, SpaceAccount, zeros};
 use duramen_hooks::{coverage_point, knob};
+use duramen_model::memory::MemoryPool;
 use duramen_model::{RaftIndex, with_causes};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
@@ -128,7 +130,9 @@ pub struct Journal {
     pub(super) data_dir: PathBuf,
     options: JournalOptions,
     space: Arc<SpaceAccount>,
-    is_allowed: AtomicBool,
+    /// The memory in which logs keep the entries that only the journal has on disk.
+    pub(super) tail_memory: TailMemory,
+    pub(super) is_allowed: AtomicBool,
     files_begun: AtomicU64,
     /// The state of the thread that performs a group commit. To hold both locks, take this one before `state`.
     pub(super) writer: Mutex<JournalWriterState>,
@@ -165,6 +169,7 @@ impl Journal {
         Ok(Self {
             disk,
             space: Arc::new(space),
+            tail_memory: TailMemory::within(&MemoryPool::default()),
             data_dir: data_dir.to_owned(),
             is_allowed: AtomicBool::new(options.bytes_max > 0),
             options,
@@ -178,6 +183,12 @@ impl Journal {
     #[must_use]
     pub fn with_space(self, space: Arc<SpaceAccount>) -> Self {
         Self { space, ..self }
+    }
+
+    /// Charges the entries that logs keep in memory to `pool`, of which they may take a part.
+    #[must_use]
+    pub fn with_memory(self, pool: &MemoryPool) -> Self {
+        Self { tail_memory: TailMemory::within(pool), ..self }
     }
 
     pub(super) fn forbid(&self) {
@@ -361,6 +372,7 @@ impl Journal {
             // Create the `JOURNAL` list before the first journal file, because files without a list count as damage.
             JournalFileList::default().write(disk, &self.data_dir).map_err(to_journal_failure)?;
         }
+        marker::create(disk, &self.data_dir).map_err(to_journal_failure)?;
         let folder = self.data_dir.join(FOLDER);
         disk.create_dir_all(&folder).map_err(failed)?;
         let file = if is_reused { disk.open(&path) } else { disk.create_new(&path) };

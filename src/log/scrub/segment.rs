@@ -38,7 +38,7 @@ impl SegmentIntegrityCheck {
         let segment = log.segments.load().iter().find(|segment| segment.base == base)?.clone();
         Some(Self {
             log: Arc::clone(log),
-            extent: segment.extent(),
+            extent: segment.written_extent(),
             segment,
             store: None,
             frames: 0,

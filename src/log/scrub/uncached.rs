@@ -3,6 +3,7 @@
 use crate::LogError;
 use crate::disk::{Disk, DiskFile, Map};
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -55,7 +56,7 @@ impl DiskFile for PageCacheBypassingFile {
         read_only()
     }
 
-    fn allocate(&self, _: u64) -> io::Result<()> {
+    fn allocate(&self, _: Range<u64>) -> io::Result<()> {
         read_only()
     }
 

@@ -118,7 +118,7 @@ impl BallastFile {
         let mut end = self.bytes().max(self.target_bytes.saturating_sub(STEPWISE_BYTES_MAX));
         while end < self.target_bytes {
             end = (end + STEP_BYTES).min(self.target_bytes);
-            file.allocate(end)?;
+            file.allocate(0..end)?;
         }
         fill_if_sparse(file, self.bytes()..self.target_bytes)?;
         file.sync_data()?;

@@ -34,7 +34,7 @@ fn log_with_three_unsynced_entries() -> (SimDisk, Log) {
 /// leaves exactly the entries that the log counts as durable.
 fn survives_power_cut(change: fn(&mut Log), is_written_first: bool) -> bool {
     let (disk, mut log) = log_with_three_unsynced_entries();
-    let sync = log.begin_sync();
+    let sync = log.begin_sync().unwrap();
     let checkpoint = log.begin_checkpoint(Some(&sync)).unwrap();
     let synced = sync.run().unwrap();
     if is_written_first {
@@ -97,7 +97,7 @@ fn a_snapshot_cancels_the_write_of_an_older_producer_table() {
 fn a_failed_background_sync_ends_the_writes_of_the_log() {
     for file in [store_path(0), store_path(0).with_extension("index"), "checkpoint.tmp".into()] {
         let (disk, mut log) = log_with_three_unsynced_entries();
-        let sync = log.begin_sync();
+        let sync = log.begin_sync().unwrap();
         let checkpoint = log.begin_checkpoint(Some(&sync)).unwrap();
         disk.fail(Fault::nth(DiskCall::Sync, 1).on(&file));
         let _may_have_failed = sync.run();
@@ -130,7 +130,7 @@ fn assert_fails_beside_a_failing_sync(change: fn(&mut Log) -> Result<(), LogErro
         }
     })));
     disk.fail(Fault::nth(DiskCall::Sync, 1));
-    let sync = log.begin_sync();
+    let sync = log.begin_sync().unwrap();
     let background = std::thread::spawn(move || sync.run());
     has_entered.recv().unwrap();
     assert!(change(&mut log).is_err());

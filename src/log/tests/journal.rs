@@ -132,7 +132,7 @@ impl JournalTestHarness {
         let value = value(self.values, 180);
         expected.entries.insert(index, (term, value.clone()));
         let entry = data(index, term, &[value]);
-        self.log(number)?.append(std::slice::from_ref(&entry))?;
+        self.log(number)?.append_to_tail(std::slice::from_ref(&entry))?;
         Ok(entry)
     }
 
@@ -322,7 +322,7 @@ fn a_background_sync_frees_only_the_files_without_later_entries() {
     machine.round(&[0, 1]).unwrap();
     // Log 1 always has an entry in the journal that its last sync has missed.
     for _ in 0..8 {
-        let synced = machine.logs[&1].begin_sync().run().unwrap();
+        let synced = machine.log(1).unwrap().begin_sync().unwrap().run().unwrap();
         machine.round(&[0, 1]).unwrap();
         machine.log(1).unwrap().finish_sync(&synced);
         assert!(machine.logs[&1].needs_journal());

@@ -20,4 +20,5 @@ mod partial_reads;
 mod preallocation;
 mod reset;
 mod short_writes;
+mod tail;
 mod times;

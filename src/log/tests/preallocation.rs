@@ -40,7 +40,7 @@ fn append_journaled(log: &mut Log, journal: &Journal, bytes: usize) {
 }
 
 fn zero_bytes(log: &Log) -> u64 {
-    log.active.store.len().unwrap() - log.active.segment.extent().bytes
+    log.active.segment.open_store().unwrap().len().unwrap() - log.active.segment.extent().bytes
 }
 
 #[test]

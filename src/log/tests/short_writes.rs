@@ -9,6 +9,7 @@ use crate::disk::{Disk, DiskFile, Map, SimDisk, write_all};
 use duramen_model::Chance;
 use parking_lot::Mutex;
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -134,8 +135,8 @@ impl DiskFile for ShortWriteFile {
         self.inner.set_len(len_bytes)
     }
 
-    fn allocate(&self, len_bytes: u64) -> io::Result<()> {
-        self.inner.allocate(len_bytes)
+    fn allocate(&self, range: Range<u64>) -> io::Result<()> {
+        self.inner.allocate(range)
     }
 
     fn map(&self, len_bytes: usize) -> io::Result<Box<dyn Map>> {

@@ -12,6 +12,7 @@ use duramen_ops::data_dir::{
 use duramen_ops::settings::Settings;
 use duramen_runtime::clustering::advertise::expected_rpc_address;
 use duramen_runtime::clustering::peers::KnownMembers;
+use duramen_runtime::replicas::journal;
 use duramen_runtime::replicas::partition::log_options;
 use duramen_runtime::security;
 use duramen_runtime::security::certificates::NodeCertificates;
@@ -45,6 +46,8 @@ impl Node {
         }
         eviction::check_directory(&RealDisk, &settings.data_dir)?;
         check_controller_directory(&RealDisk, &settings.data_dir, cluster.as_ref())?;
+        let is_single_node = KnownMembers::of(&settings.data_dir).is_single_node();
+        journal::check_for_deletion(&RealDisk, &settings.data_dir, is_single_node, logger)?;
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::new());
         let has_peers = has_peers(settings, cluster.as_ref());
         security::start::check(settings, has_peers)?;

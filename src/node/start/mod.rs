@@ -56,7 +56,7 @@ use duramen_ops::settings::Settings;
 use duramen_ops::telemetry::TelemetryExporterHandle;
 use duramen_runtime::clustering::handover::ShutdownLeadershipTransfer;
 use duramen_runtime::clustering::membership::advertised_rpc;
-use duramen_runtime::clustering::peers::PeerEvidence;
+use duramen_runtime::clustering::peers::{KnownMembers, PeerEvidence};
 use duramen_runtime::clustering::{ClusterComponents, advertise};
 use duramen_runtime::hosting::groups::metrics::GroupMetrics;
 use duramen_runtime::integrity::IntegrityChecker;
@@ -291,7 +291,12 @@ impl NodeStartupDeps {
         let reserve_bytes = settings.log.reserve_free_bytes.bytes();
         let space = SpaceAccount::new(Arc::clone(&disk), &settings.data_dir, reserve_bytes);
         let space = Arc::new(space.with_ballast(settings.node.ballast_bytes.bytes()));
-        let journal = journal::open(&settings, &disk, &space, &data_dir, is_mirror, seed)?;
+        let is_single_node = KnownMembers::of(&settings.data_dir).is_single_node();
+        if journal::check_for_deletion(&*disk, &settings.data_dir, is_single_node, &own)? {
+            duramen_log::journal::marker::remove(&*disk, &settings.data_dir);
+        }
+        let journal =
+            journal::open(&settings, &disk, &space, &memory.entries, &data_dir, is_mirror, seed)?;
         let io_pool = IoPool::new(files, journal, settings.log.journal_bypass_bytes.bytes());
         let spec = supervisor("node", Strategy::OneForOne, Exhausted::Quarantine, &settings);
         let root = Supervisor::new(spec, environment(&clock, seed, &logger, &hub, &crashes));

@@ -211,8 +211,8 @@ static GENERAL: &[Regression] = &[
     Regression {
         name: "power-cut-of-busy-partitions",
         nodes: 1,
-        seeds: 1..=2,
-        script: |cluster, _| Box::pin(power_cuts::of_busy_partitions(cluster)),
+        seeds: 1..=4,
+        script: |cluster, seed| Box::pin(power_cuts::of_busy_partitions(cluster, seed)),
     },
     Regression {
         name: "power-cut-that-only-followers-survive",

@@ -28,8 +28,9 @@ pub async fn of_a_joining_node(cluster: &Cluster, seed: u32) {
     timeout(RECOVERY_MAX, cluster.until_whole()).await.expect("the node joins");
 }
 
-/// Partitions that are busy at the same time sync only the journal, which must have all that they acknowledged.
-pub async fn of_busy_partitions(cluster: &Cluster) {
+/// Partitions that are busy at the same time sync only the journal, which must have all that they acknowledged. With an
+/// even seed only the process is killed, which loses the entries that the logs have kept in memory.
+pub async fn of_busy_partitions(cluster: &Cluster, seed: u32) {
     const PARTITIONS: u32 = 8;
     const RECORDS: u64 = 6;
     cluster.create_topic(TOPIC, PARTITIONS, &[]).await;
@@ -40,7 +41,9 @@ pub async fn of_busy_partitions(cluster: &Cluster) {
         }
     };
     join_all((0..PARTITIONS).map(fill)).await;
-    Machine::new(1).cut_power(PowerCutDataLoss::Lost);
+    if !seed.is_multiple_of(2) {
+        Machine::new(1).cut_power(PowerCutDataLoss::Lost);
+    }
     restart(cluster, 1);
     for partition in 0..PARTITIONS {
         expect_end(cluster, 1, partition, RECORDS).await;

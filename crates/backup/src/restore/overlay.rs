@@ -7,6 +7,7 @@ use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io;
+use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
@@ -232,9 +233,9 @@ impl DiskFile for CopyOnWriteFileHandle {
         Ok(())
     }
 
-    fn allocate(&self, len_bytes: u64) -> io::Result<()> {
+    fn allocate(&self, range: Range<u64>) -> io::Result<()> {
         let mut changes = self.changes.lock();
-        changes.len_bytes = changes.len_bytes.max(len_bytes);
+        changes.len_bytes = changes.len_bytes.max(range.end);
         Ok(())
     }
 

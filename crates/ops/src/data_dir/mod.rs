@@ -9,6 +9,7 @@
 //! MIRROR         a mirror's source topic, written once; a mirror has no CLUSTER
 //! ACCESS         exists while access control is on (security/)
 //! BALLAST        reserves disk space, which is released if another program fills the disk (log/space/)
+//! NEEDS_JOURNAL  exists while JOURNAL and journal/ may hold the only copy of entries (log/journal/)
 //! REVOKED        a copy of the revocation lists in force, if there are any (security/)
 //! ROLLED_BACK    exists once the node is known to have lost acknowledged entries (replicas/rollback.rs)
 //! LOST           exists once the node knows that a recovery has given it up (recovery/eviction.rs)

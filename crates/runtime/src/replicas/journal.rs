@@ -5,16 +5,18 @@ use super::Partitions;
 use crate::tree::NodeError;
 use crate::tree::task::blocking;
 use duramen_actors::journal::{self, FindLogs, JournalActor};
-use duramen_log::SpaceAccount;
 use duramen_log::disk::Disk;
-use duramen_log::journal::{Journal, JournalOptions, LogKey};
+use duramen_log::journal::{Journal, JournalOptions, LogKey, marker};
+use duramen_log::{LogError, SpaceAccount};
+use duramen_model::memory::MemoryPool;
 use duramen_model::with_causes;
 use duramen_ops::data_dir::DataDir;
 use duramen_ops::settings::Settings;
 use duramen_supervision::{ActorThread, Supervisor};
-use slog::{Logger, warn};
+use slog::{Logger, error, warn};
 use std::cell::LazyCell;
 use std::collections::HashSet;
+use std::path::Path;
 use std::sync::Arc;
 
 /// Opens the journal, and reads the entries that belong to the replicas in `replicas.json`. Blocks on disk I/O.
@@ -22,6 +24,7 @@ pub fn open(
     settings: &Settings,
     disk: &Arc<dyn Disk>,
     space: &Arc<SpaceAccount>,
+    memory: &MemoryPool,
     data_dir: &DataDir,
     is_mirror: bool,
     seed: u64,
@@ -39,7 +42,25 @@ pub fn open(
     });
     let exists = |key| recorded.as_ref().is_none_or(|recorded| recorded.contains(&key));
     let journal = Journal::open(Arc::clone(disk), &settings.data_dir, options, exists)?;
-    Ok(Arc::new(journal.with_space(Arc::clone(space))))
+    Ok(Arc::new(journal.with_space(Arc::clone(space)).with_memory(memory)))
+}
+
+/// Fails if the journal was deleted while logs needed it, because their replicas would vote as if they had all entries
+/// that they have acknowledged. A single node has no better copy, so it only reports the loss, and this returns `true`.
+/// Blocks on disk I/O, but writes nothing.
+pub fn check_for_deletion(
+    disk: &dyn Disk,
+    data_dir: &Path,
+    is_single_node: bool,
+    logger: &Logger,
+) -> Result<bool, NodeError> {
+    match marker::check(disk, data_dir) {
+        Err(deleted @ LogError::FileDamaged { .. }) if is_single_node => {
+            error!(logger, "this node starts without its journal"; "error" => %deleted);
+            Ok(true)
+        }
+        checked => Ok(checked.map(|()| false)?),
+    }
 }
 
 /// Adds the journal's actor as a child of `root`.

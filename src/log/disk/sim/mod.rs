@@ -422,8 +422,8 @@ impl DiskFile for SimFile {
         Ok(self.shared.file_system().set_len(self.id, len_bytes)?)
     }
 
-    fn allocate(&self, len_bytes: u64) -> io::Result<()> {
-        Ok(self.shared.file_system().allocate(self.id, len_bytes)?)
+    fn allocate(&self, range: Range<u64>) -> io::Result<()> {
+        Ok(self.shared.file_system().allocate(self.id, range.end)?)
     }
 
     fn map(&self, len_bytes: usize) -> io::Result<Box<dyn Map>> {

@@ -171,9 +171,9 @@ fn planned_calls_fail_and_no_others() {
     file.write_at(&[b"a"], 0).unwrap();
     assert_eq!(raw_os_error(file.write_at(&[b"b"], 0)), EIO);
     file.write_at(&[b"c"], 0).unwrap();
-    assert_eq!(raw_os_error(file.allocate(9)), ENOSPC);
-    assert_eq!(file.allocate(9).unwrap_err().kind(), ErrorKind::StorageFull);
-    file.allocate(9).unwrap();
+    assert_eq!(raw_os_error(file.allocate(0..9)), ENOSPC);
+    assert_eq!(file.allocate(0..9).unwrap_err().kind(), ErrorKind::StorageFull);
+    file.allocate(0..9).unwrap();
     assert_eq!(raw_os_error(file.set_len(1)), EROFS);
     assert_eq!(file.set_len(1).unwrap_err().kind(), ErrorKind::ReadOnlyFilesystem);
     let other = disk.create_new(Path::new("/data/other")).unwrap();
@@ -203,7 +203,7 @@ fn every_kind_of_call_can_be_made_to_fail() {
             (Write, file.write_at(&[b"x"], 0)),
             (Sync, file.sync_data()),
             (SetLen, file.set_len(100)),
-            (Allocate, file.allocate(200)),
+            (Allocate, file.allocate(0..200)),
             (Map, file.map(64).map(drop)),
             (MapSync, map.sync()),
             (SyncDir, disk.sync_dir(Path::new("/data"))),
@@ -247,8 +247,8 @@ fn a_full_disk_refuses_until_there_is_room() {
     let (disk, file) = with_file(&[1; 4096]);
     disk.set_capacity(3 * 4096);
     assert_eq!(disk.used_bytes(), 4096);
-    assert_eq!(raw_os_error(file.allocate(4 * 4096)), ENOSPC);
-    file.allocate(2 * 4096).unwrap();
+    assert_eq!(raw_os_error(file.allocate(0..4 * 4096)), ENOSPC);
+    file.allocate(0..2 * 4096).unwrap();
     assert_eq!(disk.free_bytes(Path::new("/data")).unwrap(), 4096);
     file.write_at(&[&[2; 4096]], 4096).expect("reserved blocks are there");
     file.write_at(&[b"x"], 3 * 4096).expect("the last page");
