@@ -42,12 +42,13 @@ build_baseline() {
 
 # Counts and ratios that predict the speed on production hardware; `--help` lists the rows. The row `cores` compares
 # with the program that COSTS_BASELINE names, by default a build of the last release that replicated on one thread.
-# Takes five minutes, and needs Linux and 3 GB in /dev/shm.
+# Takes six minutes, and needs Linux, 3 GB in /dev/shm, and permission to use tracepoints.
 check_costs() { # [ROW…]
   if [[ " ${*:-cores} " == *" cores "* ]]; then
     build_baseline
   fi
   build_load
+  need_program perf linux-perf
   unset_duramen_variables
   PYTHONPATH=$PYTHONPATH:$trials python3 -m costs "$duramen" "$load" "$baseline" "$@"
 }

@@ -48,7 +48,7 @@ class Topics:
 
     def __init__(self, brokers: str, security: dict[str, Any] | None = None) -> None:
         self.brokers = brokers
-        self.settings: dict[str, Any] = {"bootstrap.servers": brokers, "log_level": 0} | (security or {})
+        self.settings: dict[str, Any] = {"bootstrap.servers": brokers, "log_level": 0, **(security or {})}
         self.admin = AdminClient(self.settings)
         self.producer = Producer(self.settings | {"enable.idempotence": True})
 

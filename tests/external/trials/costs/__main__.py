@@ -7,7 +7,7 @@ import argparse
 import sys
 from collections.abc import Callable, Iterator
 
-from . import cores, disk, distance, messages, topics
+from . import cores, counts, disk, distance, messages, topics
 from .figure import Figure
 from .harness import Programs
 
@@ -18,6 +18,7 @@ ROWS: dict[str, Callable[[Programs], Iterator[Figure]]] = {
     "transaction": distance.transaction,
     "read": distance.read,
     "messages": messages.per_record,
+    "counts": counts.per_record,
     "cores": cores.busiest_thread,
     "writes": distance.writes,
     "topics": topics.creation,

@@ -1,17 +1,15 @@
 """The syncs that a produce waits for, and the bytes that a node writes for it."""
 
-import shlex
-import subprocess
-import tempfile
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 
 from nodes import Node, wait
 
 from .figure import Figure
 from .harness import TOPIC, Load, Programs, direct_cluster
+from .preload import with_slow_syncs
 
 SYNCS_MAX = 2.5
 WRITE_AMPLIFICATION_MAX = 2.15
@@ -28,21 +26,6 @@ MEASURED_BYTES = 400 << 20
 def process_field(node: Node, file: str, name: str) -> int:
     lines = Path(f"/proc/{node.process.pid}/{file}").read_text().splitlines()
     return int(dict(line.split(":", 1) for line in lines)[name])
-
-
-@contextmanager
-def with_slow_syncs(duramen: str) -> Iterator[tuple[str, Path]]:
-    """Yields a wrapper of the program, and a file whose creation makes its syncs slow."""
-    with tempfile.TemporaryDirectory() as directory:
-        switch = Path(directory, "switch")
-        library = Path(directory, "slow_syncs.so")
-        source = Path(__file__).with_name("slow_syncs.c")
-        flags = ["-shared", "-fPIC", "-Wall", "-Wextra", "-Werror", f"-DSYNC_MS={SYNC_MS}", f'-DSWITCH_FILE="{switch}"']
-        wrapper = Path(directory, "duramen")
-        wrapper.write_text(f'#!/bin/sh\nLD_PRELOAD={shlex.quote(str(library))} exec {shlex.quote(duramen)} "$@"\n')
-        wrapper.chmod(0o755)
-        subprocess.run(["cc", *flags, "-o", library, source], check=True)
-        yield str(wrapper), switch
 
 
 def await_checkpoints(node: Node, partitions: int) -> None:
@@ -63,7 +46,7 @@ def await_checkpoints(node: Node, partitions: int) -> None:
 def longest_produce_syncs(programs: Programs, producers: int, partitions: int, pinned: bool = False) -> float:
     flags = f"-producers {producers} -partitions {partitions} -pinned={pinned} -duration {LOAD_SECONDS_MAX}s"
     with (
-        with_slow_syncs(programs.duramen) as (duramen, switch),
+        with_slow_syncs(programs.duramen, SYNC_MS) as (duramen, switch),
         direct_cluster(duramen, 1) as cluster,
         Load(programs, cluster, flags) as load,
     ):
