@@ -291,8 +291,12 @@ pub const TOPIC: &str = "orders";
 const RETENTION_RUNS: Duration = Duration::from_secs(7);
 
 pub fn batch(bytes: usize) -> Bytes {
+    batch_of(vec![b'x'; bytes])
+}
+
+pub fn batch_of(value: Vec<u8>) -> Bytes {
     let mut batch = BatchBuilder::new();
-    batch.push(&Record::of_value(vec![b'x'; bytes], SystemClock::new().wall())).unwrap();
+    batch.push(&Record::of_value(value, SystemClock::new().wall())).unwrap();
     batch.finish().unwrap().into_bytes()
 }
 

@@ -1,6 +1,6 @@
 //! Regression scripts for tiered topics. Only these scripts get an object store.
 
-use super::undeletes::{delete, set_grace};
+use super::undeletes::{delete, id_of, set_grace};
 use super::{Regression, TOPIC, admin, append, isolate, leader_of, restart};
 use crate::cluster::{Cluster, connect, rpc_address};
 use crate::rights::client_options;
@@ -69,8 +69,7 @@ async fn objects_a_week_after_a_purge(cluster: &Cluster) {
     let delete_tiered_topic = async || {
         cluster.create_topic(TOPIC, 1, &[("local_retention_bytes", "1KiB")]).await;
         append(cluster, 1, 0, RECORD_BYTES).await;
-        let request = pb::DescribeTopicRequest { name: TOPIC.into() };
-        let id = admin(1).await.describe_topic(request).await.unwrap().id;
+        let id = id_of(TOPIC).await;
         until_objects("the record is uploaded", format!("{id}/0"), true).await;
         delete(TOPIC).await;
         id

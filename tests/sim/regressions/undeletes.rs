@@ -40,6 +40,11 @@ pub async fn delete(name: &str) {
     admin(1).await.delete_topic(pb::DeleteTopicRequest { name: name.into() }).await.unwrap();
 }
 
+pub async fn id_of(name: &str) -> u32 {
+    let request = pb::DescribeTopicRequest { name: name.into() };
+    admin(1).await.describe_topic(request).await.unwrap().id
+}
+
 async fn create(name: &str, partitions: u32) {
     let request = pb::CreateTopicRequest { name: name.into(), partitions, ..Default::default() };
     admin(1).await.create_topic(request).await.unwrap();
@@ -51,8 +56,7 @@ async fn create_predecessor(cluster: &Cluster) -> u32 {
     create(TOPIC, 1).await;
     append(cluster, 1, 0, 10).await;
     cluster.until_whole().await;
-    let request = pb::DescribeTopicRequest { name: TOPIC.into() };
-    admin(1).await.describe_topic(request).await.unwrap().id
+    id_of(TOPIC).await
 }
 
 /// Replaces that topic by an empty one, and waits until the catalogue of [`SLOW`] says so.

@@ -1,14 +1,12 @@
 //! Checks that the records of purged topics disappear from the places that `docs/operate/erase.md` lists.
 
 use crate::cluster::{Cluster, connect};
+use crate::regressions::batch_of;
 use crate::rights::client_options;
 use crate::story;
-use bytes::Bytes;
-use duramen::log::batch::BatchBuilder;
 use duramen::testing::Chance;
 use duramen_backup::Manifest;
 use duramen_client::Target;
-use duramen_model::{Clock, Record, SystemClock};
 use duramen_sim::Machine;
 use futures_util::future::join_all;
 use std::cell::RefCell;
@@ -36,10 +34,7 @@ pub struct PurgedTopics(RefCell<Vec<u32>>);
 /// request can arrive after the name has passed to another topic.
 pub async fn write(cluster: &Cluster, name: &str, id: u32, first: u32, chance: &mut Chance) {
     let filler = (0..FILLER_BYTES).map(|_| chance.next_u64() as u8);
-    let value: Vec<_> = mark_of(id).into_bytes().into_iter().chain(filler).collect();
-    let mut batch = BatchBuilder::new();
-    batch.push(&Record::of_value(value, SystemClock::new().wall())).unwrap();
-    let batch: Bytes = batch.finish().unwrap().into_bytes();
+    let batch = batch_of(mark_of(id).bytes().chain(filler).collect());
     let write_to = async |partition| {
         let target = Target { topic: name.into(), partition };
         let attempt = async || {
