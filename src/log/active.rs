@@ -19,7 +19,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 /// An append of this size gains less from the tail than it costs to copy it there.
-const TAIL_APPEND_BYTES_MAX: u64 = 32 << 10;
+pub const TAIL_APPEND_BYTES_MAX: u64 = 32 << 10;
 /// The most disk space that is allocated at once for the tail.
 const ALLOCATION_BYTES_MAX: u64 = 256 << 10;
 /// The initial step size for preallocating a segment with zeros, equal to one file system block. Each further step is
@@ -123,31 +123,42 @@ impl Log {
     /// Prepares the tail for `bytes` more, and writes it first if it is full. Returns `false` if the bytes must go
     /// straight to the file. Fails like [`Log::write_tail`].
     pub(super) fn make_room_in_tail(&mut self, bytes: u64) -> Result<bool, LogError> {
-        if bytes >= TAIL_APPEND_BYTES_MAX || self.space.is_short() {
+        if !self.may_use_tail(bytes) {
             return Ok(false);
         }
-        let has_room = |log: &Self| {
-            let member = log.journal_membership.as_ref().filter(|member| member.is_allowed());
-            let tail = &log.active.segment.tail;
-            member.is_some_and(|member| tail.has_room(bytes as usize, member.tail_memory()))
-        };
-        if !has_room(self) {
+        if !self.has_room_in_tail(bytes) {
             self.write_tail()?;
-            if !has_room(self) {
-                return Ok(false);
-            }
         }
-        Ok(self.allocate_for(bytes))
+        Ok(self.has_room_in_tail(bytes) && self.allocate_for(bytes))
+    }
+
+    /// Returns whether [`Log::make_room_in_tail`] would return `true` without any I/O.
+    pub(super) fn is_tail_ready_for(&self, bytes: u64) -> bool {
+        self.may_use_tail(bytes) && self.has_room_in_tail(bytes) && self.is_allocated_for(bytes)
+    }
+
+    fn may_use_tail(&self, bytes: u64) -> bool {
+        bytes < TAIL_APPEND_BYTES_MAX && !self.space.is_short()
+    }
+
+    fn has_room_in_tail(&self, bytes: u64) -> bool {
+        let member = self.journal_membership.as_ref().filter(|member| member.is_allowed());
+        let tail = &self.active.segment.tail;
+        member.is_some_and(|member| tail.has_room(bytes as usize, member.tail_memory()))
+    }
+
+    fn is_allocated_for(&self, bytes: u64) -> bool {
+        self.active.segment.extent().bytes + bytes <= self.active.allocated_bytes
     }
 
     /// Allocates disk space for `bytes` more, and returns whether that has worked. A frame in the tail is acknowledged
     /// before it is written, so its write must not find the disk full. If the disk has failed, the direct write says so.
     fn allocate_for(&mut self, bytes: u64) -> bool {
-        let len_bytes = self.active.segment.extent().bytes;
-        let end = len_bytes + bytes;
-        if end <= self.active.allocated_bytes {
+        if self.is_allocated_for(bytes) {
             return true;
         }
+        let len_bytes = self.active.segment.extent().bytes;
+        let end = len_bytes + bytes;
         // The step grows with the segment, so that a barely used partition takes little space.
         let step = (len_bytes / 2).clamp(BLOCK_BYTES, ALLOCATION_BYTES_MAX);
         let allocated = (len_bytes + step).min(self.active_bytes_max()).max(end);

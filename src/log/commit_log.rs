@@ -188,18 +188,61 @@ impl Log {
     /// - [`LogError::DiskFull`]: nothing was appended; call again when there is space.
     /// - [`LogError::WriteFailed`], [`LogError::SyncFailed`]: the log is poisoned.
     pub fn append(&mut self, entries: &[Entry]) -> Result<Appended, LogError> {
-        self.check_alive()?;
-        let mut needed = self.check_entries(entries)?;
-        if self.priority == Priority::Freeing {
-            // A replay from the journal must work on a full disk, in the space that was allocated for the lost tail.
-            let end = self.active.segment.extent().bytes + needed;
-            needed = needed.min(end.saturating_sub(self.active.zeroed_bytes));
+        let bytes = self.check_entries(entries)?;
+        self.append_to_files(entries, bytes)
+    }
+
+    /// Like [`Log::append`], but may keep the entries in memory, where readers find them too. They reach the segment in
+    /// one write with later entries, at the latest with the next sync. Until then, they are lost with the process unless
+    /// the journal has them, so follow this call with [`Log::stage`].
+    ///
+    /// # Errors
+    /// As [`Log::append`].
+    pub fn append_to_tail(&mut self, entries: &[Entry]) -> Result<Appended, LogError> {
+        let bytes = self.check_entries(entries)?;
+        if self.fit_active_segment(entries) && self.make_room_in_tail(bytes)? {
+            self.append_to_memory(entries)
+        } else {
+            self.append_to_files(entries, bytes)
         }
-        let _claim = self.space.claim(needed, self.priority)?;
+    }
+
+    /// Like [`Log::append_to_tail`], but never touches the disk. Returns `None`, with nothing changed, if the append
+    /// would have to, or if it is invalid.
+    pub fn try_append_to_tail(&mut self, entries: &[Entry]) -> Option<Result<Appended, LogError>> {
+        let bytes = self.check_entries(entries).ok()?;
+        let is_ready = self.fit_active_segment(entries)
+            && self.is_tail_ready_for(bytes)
+            && self.active.index.can_buffer(self.active.segment.extent().entries, entries.len());
+        is_ready.then(|| self.append_to_memory(entries))
+    }
+
+    fn fit_active_segment(&self, entries: &[Entry]) -> bool {
+        !entries.is_empty() && self.count_fitting_entries(entries) == entries.len()
+    }
+
+    fn append_to_memory(&mut self, entries: &[Entry]) -> Result<Appended, LogError> {
+        self.append_atomically(|log, out| log.append_run(entries, out, Self::push_to_tail))
+    }
+
+    /// Appends checked entries, for which it claims `new_bytes` of disk space.
+    pub(super) fn append_to_files(
+        &mut self,
+        entries: &[Entry],
+        new_bytes: u64,
+    ) -> Result<Appended, LogError> {
+        let _claim = self.space.claim(new_bytes, self.priority)?;
+        self.append_atomically(|log, out| log.append_runs(entries, out))
+    }
+
+    fn append_atomically(
+        &mut self,
+        append: impl FnOnce(&mut Self, &mut Appended) -> Result<(), LogError>,
+    ) -> Result<Appended, LogError> {
         let last = self.last_index();
         let last_term = self.last_term;
-        let mut appended = Appended { placed: Vec::with_capacity(entries.len()), bytes: 0 };
-        let outcome = self.append_runs(entries, &mut appended);
+        let mut appended = Appended { placed: Vec::new(), bytes: 0 };
+        let outcome = append(self, &mut appended);
         self.encoder.clear();
         match outcome {
             Ok(()) => Ok(appended),
@@ -218,29 +261,6 @@ impl Log {
             }
             Err(error) => Err(self.poison(error)),
         }
-    }
-
-    /// Like [`Log::append`], but may keep the entries in memory, where readers find them too. They reach the segment in
-    /// one write with later entries, at the latest with the next sync. Until then, they are lost with the process unless
-    /// the journal has them, so follow this call with [`Log::stage`].
-    ///
-    /// # Errors
-    /// As [`Log::append`].
-    pub fn append_to_tail(&mut self, entries: &[Entry]) -> Result<Appended, LogError> {
-        self.check_alive()?;
-        let bytes = self.check_entries(entries)?;
-        let last = entries.last().filter(|_| self.count_fitting_entries(entries) == entries.len());
-        let Some(last) = last else { return self.append(entries) };
-        if !self.make_room_in_tail(bytes)? {
-            return self.append(entries);
-        }
-        let mut appended = Appended { placed: Vec::with_capacity(entries.len()), bytes: 0 };
-        self.encode_run(entries);
-        let outcome = self.write_run(&mut appended, Self::push_to_tail);
-        self.encoder.clear();
-        self.poison_unless_full(outcome)?;
-        self.last_term = last.term;
-        Ok(appended)
     }
 
     /// Makes all written entries durable with one `fdatasync`. Blocks. Without a journal, this is the only way to get a
@@ -316,8 +336,9 @@ impl Log {
         outcome.map_err(|error| if error.is_disk_full() { error } else { self.poison(error) })
     }
 
-    /// Validates the indexes, terms and sizes of `entries`, and returns the disk space needed to append them.
-    fn check_entries(&self, entries: &[Entry]) -> Result<u64, LogError> {
+    /// Checks that the log can take `entries`, and returns the disk space needed to append them.
+    pub(super) fn check_entries(&self, entries: &[Entry]) -> Result<u64, LogError> {
+        self.check_alive()?;
         let mut expected = self.last_index().next();
         let mut last = self.last_term;
         let mut needed = 0;
@@ -354,9 +375,7 @@ impl Log {
                 self.roll()?;
                 count = self.count_fitting_entries(rest).max(1);
             }
-            self.encode_run(&rest[..count]);
-            self.write_run(out, Self::write_parts)?;
-            self.last_term = rest[count - 1].term;
+            self.append_run(&rest[..count], out, Self::write_parts)?;
             rest = &rest[count..];
         }
         Ok(())
@@ -414,12 +433,14 @@ impl Log {
         }
     }
 
-    /// Appends the frames in the encoder to the active segment with `write`, and publishes them to readers.
-    fn write_run(
+    /// Appends entries that all fit into the active segment with `write`, and publishes them to readers.
+    fn append_run(
         &mut self,
+        run: &[Entry],
         out: &mut Appended,
         write: fn(&mut Self, &Segment) -> Result<(), LogError>,
     ) -> Result<(), LogError> {
+        self.encode_run(run);
         let segment = self.active.segment.clone();
         let mut extent = segment.extent();
         let mut position_bytes = extent.bytes;
@@ -452,6 +473,7 @@ impl Log {
         }
         out.bytes += self.encoder.bytes();
         segment.publish(extent);
+        self.last_term = run.last().map_or(self.last_term, |last| last.term);
         Ok(())
     }
 

@@ -49,6 +49,12 @@ impl IndexEntry {
 const BUFFERED_BYTES_MAX: u64 = 512;
 pub(super) const BUFFERED_ENTRIES_MAX: usize = BUFFERED_BYTES_MAX as usize / INDEX_ENTRY_BYTES;
 
+/// Returns whether the entries from number `first` up to `end` need not be written yet.
+fn may_stay_buffered(first: u64, end: u64) -> bool {
+    let [first_bytes, end_bytes] = [first, end].map(|number| number * INDEX_ENTRY_BYTES as u64);
+    end_bytes <= first_bytes.next_multiple_of(BUFFERED_BYTES_MAX)
+}
+
 /// The newest index entries, which are not in the index file yet. Losing them in a crash is harmless, because recovery
 /// rebuilds all index entries after the checkpoint.
 #[derive(Debug, Clone, Default)]
@@ -108,11 +114,11 @@ impl SegmentIndex {
     /// Ensures that the file is long enough for `entries` index entries, and at least doubles it if it must grow. Disk
     /// blocks are allocated only when entries are written. Current readers keep their old mapping.
     fn reserve(&self, entries: u64) -> io::Result<()> {
-        let buffered = self.map.load().len() / INDEX_ENTRY_BYTES;
-        if entries <= buffered as u64 {
+        let capacity = self.capacity();
+        if entries <= capacity {
             return Ok(());
         }
-        let grown = entries.max(buffered as u64 * 2) * INDEX_ENTRY_BYTES as u64;
+        let grown = entries.max(capacity * 2) * INDEX_ENTRY_BYTES as u64;
         self.file.set_len(grown)?;
         self.map.store(Arc::new(map_or_fall_back(&self.file, grown)));
         Ok(())
@@ -129,15 +135,24 @@ impl SegmentIndex {
         let kept_bytes = (first - buffered.first) * ENTRY;
         buffered.bytes.truncate(kept_bytes as usize);
         entries.for_each(|entry| buffered.bytes.extend_from_slice(&entry.encode()));
-        let from = buffered.first * ENTRY;
-        let end = buffered.first * ENTRY + buffered.bytes.len() as u64;
+        let from = buffered.first;
+        let end = from + buffered.bytes.len() as u64 / ENTRY;
         self.written.store(buffered.first, Ordering::Release);
         drop(buffered);
-        let is_buffered = end <= from.next_multiple_of(BUFFERED_BYTES_MAX);
         let added = self
-            .reserve(end / ENTRY)
-            .and_then(|()| if is_buffered { Ok(()) } else { self.flush() });
+            .reserve(end)
+            .and_then(|()| if may_stay_buffered(from, end) { Ok(()) } else { self.flush() });
         added.inspect_err(|_| self.buffered.lock().bytes.truncate(kept_bytes as usize))
+    }
+
+    /// Returns whether [`SegmentIndex::append`] would add `count` entries without any I/O.
+    pub fn can_buffer(&self, first: u64, count: usize) -> bool {
+        let end = first + count as u64;
+        may_stay_buffered(self.written().min(first), end) && end <= self.capacity()
+    }
+
+    fn capacity(&self) -> u64 {
+        (self.map.load().len() / INDEX_ENTRY_BYTES) as u64
     }
 
     /// Writes the buffered entries. If that fails, they stay buffered.

@@ -87,6 +87,7 @@ mod trim;
 mod view;
 mod zeros;
 
+pub use active::TAIL_APPEND_BYTES_MAX;
 pub use background::{SegmentSync, SyncedPosition};
 pub use cancellable_write::CancellableWrite;
 pub use commit_log::Log;

@@ -17,9 +17,9 @@ use std::sync::Arc;
 use std::sync::mpsc::channel;
 use std::time::Duration;
 
-const PARTITIONS: u32 = 12;
+pub const PARTITIONS: u32 = 12;
 
-fn node_with_topic(disk: &SimDisk) -> TestNode {
+pub fn node_with_topic(disk: &SimDisk) -> TestNode {
     let builder = TestNode::builder().sim_disk(disk);
     with_topic(builder.settings(|it| it.log.journal_bytes = ByteSize(1 << 20)).start())
 }
@@ -48,19 +48,19 @@ fn all_serve(node: &TestNode) {
     });
 }
 
-fn record(round: u64) -> Vec<Record> {
+pub fn record(round: u64) -> Vec<Record> {
     vec![Record::of_value(format!("{round:4000}").into_bytes(), Timestamp(1))]
 }
 
 /// One record for each partition, all at once.
-fn append_to_all(node: &TestNode, round: u64) {
+pub fn append_to_all(node: &TestNode, round: u64) {
     let propose = |n| node.partition("busy", n).propose_records(record(round)).unwrap();
     for ack in block_on(join_all((0..PARTITIONS).map(propose))) {
         assert_eq!(ack.unwrap().base_offset, Offset(round));
     }
 }
 
-fn assert_all_have(node: &TestNode, rounds: u64) {
+pub fn assert_all_have(node: &TestNode, rounds: u64) {
     all_serve(node);
     for n in 0..PARTITIONS {
         assert_eq!(node.partition("busy", n).high_watermark(), Offset(rounds), "partition {n}");
@@ -76,7 +76,7 @@ fn metric(node: &TestNode, name: &str) -> u64 {
 }
 
 /// Appends until `holds`, and returns the number of rounds.
-fn append_until(node: &TestNode, mut rounds: u64, what: &str, holds: impl Fn() -> bool) -> u64 {
+pub fn append_until(node: &TestNode, mut rounds: u64, what: &str, holds: impl Fn() -> bool) -> u64 {
     node.until(what, |node| {
         append_to_all(node, rounds);
         rounds += 1;

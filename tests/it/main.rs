@@ -41,6 +41,7 @@ mod hostile;
 mod http_api;
 mod inodes;
 mod journal;
+mod journal_rounds;
 mod keys;
 mod kill_then_power_cut;
 mod log_lines;

@@ -6,20 +6,25 @@
 use super::Recorder;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Counts the messages in an actor's mailbox. Every sender holds a reference, and a restarted actor gets a new counter.
 pub struct MailboxLengthCounter {
     recorder: Arc<Recorder>,
-    waiting: Arc<AtomicI64>,
+    waiting: AtomicUsize,
 }
 
 impl MailboxLengthCounter {
     /// Creates the counter for an actor that is starting or restarting. From now on, `recorder` reports this counter.
     pub fn for_new_incarnation(recorder: &Arc<Recorder>) -> Arc<Self> {
-        let waiting = Arc::<AtomicI64>::default();
-        recorder.set_mailbox_counter(&waiting);
-        Arc::new(Self { recorder: Arc::clone(recorder), waiting })
+        let mailbox = Arc::new(Self { recorder: Arc::clone(recorder), waiting: 0.into() });
+        recorder.set_mailbox_counter(&mailbox);
+        mailbox
+    }
+
+    /// Returns the number of messages in the mailbox.
+    pub fn waiting(&self) -> usize {
+        self.waiting.load(Ordering::Relaxed)
     }
 
     /// Returns the flight recorder of the actor that owns this mailbox.

@@ -5,14 +5,14 @@
 use super::ring::{MessageRecorderState, PackedFlightRecorderEntry};
 use super::tap::{Hub, MessageSubscriberMask, TappedMessage};
 use super::{
-    CurrentActorMessage, CurrentActorMessageGuard, MailLoad, MessageId, PathId, Stamp, Wait,
-    WaitCell, current, enter,
+    CurrentActorMessage, CurrentActorMessageGuard, MailLoad, MailboxLengthCounter, MessageId,
+    PathId, Stamp, Wait, WaitCell, current, enter,
 };
 use duramen_model::Clock;
 use parking_lot::Mutex;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 /// The outcome of an actor's handler for one message.
@@ -185,7 +185,7 @@ pub struct Recorder {
     hub: Arc<Hub>,
     entries_max: usize,
     /// The number of messages waiting in the actor's mailbox. The counter is replaced whenever the actor restarts.
-    mailbox: Mutex<Arc<AtomicI64>>,
+    mailbox: Mutex<Weak<MailboxLengthCounter>>,
     wait: OnceLock<Arc<WaitCell>>,
     has_planned: AtomicBool,
     planned: Mutex<Vec<PendingFaultInjection>>,
@@ -242,13 +242,13 @@ impl Recorder {
     }
 
     /// Switches to the message counter of a new mailbox. This is called whenever the actor starts or restarts.
-    pub(super) fn set_mailbox_counter(&self, waiting: &Arc<AtomicI64>) {
-        *self.mailbox.lock() = Arc::clone(waiting);
+    pub(super) fn set_mailbox_counter(&self, mailbox: &Arc<MailboxLengthCounter>) {
+        *self.mailbox.lock() = Arc::downgrade(mailbox);
     }
 
     fn waiting(&self) -> u64 {
-        let mailbox = self.mailbox.lock();
-        mailbox.load(Ordering::Relaxed).max(0) as u64
+        let mailbox = self.mailbox.lock().upgrade();
+        mailbox.map_or(0, |mailbox| mailbox.waiting() as u64)
     }
 
     /// Records that the handler of a message begins. Until the guard is dropped, the thread's work is attributed to
@@ -338,11 +338,11 @@ impl Recorder {
             packed.response = Some(response);
             packed.responded_ns = now_ns.saturating_sub(packed.sent_ns);
             let packed = *packed;
-            let entry = state.entry(&packed);
-            let (_, interest) = state.kind(entry.message, &self.hub, &self.text);
+            let interest = state.interest(usize::from(packed.kind), &self.hub, &self.text);
             let (interest, _) = self.hub.apply_sampling(self.hub.admit(interest, now_ns));
             if interest.any() {
                 let path = Arc::clone(&self.text);
+                let entry = state.entry(&packed);
                 let shown = String::new();
                 self.hub.publish(interest, TappedMessage { path, entry, shown });
             }
@@ -366,6 +366,11 @@ impl Recorder {
     pub fn is_watched(&self, message: &'static str) -> bool {
         self.has_planned.load(Ordering::Acquire)
             || self.state.lock().kind(message, &self.hub, &self.text).1.any()
+    }
+
+    /// Returns a number that changes whenever [`Recorder::is_watched`] may change, for any recorder of the node.
+    pub fn watch_epoch(&self) -> u64 {
+        self.hub.epoch()
     }
 
     /// Returns the messages in the ring buffer, oldest first.
@@ -408,13 +413,19 @@ impl Recorder {
 
     fn schedule(&self, planned: PendingFaultInjection) {
         self.planned.lock().push(planned);
-        self.has_planned.store(true, Ordering::Release);
+        self.set_has_planned(true);
+    }
+
+    fn set_has_planned(&self, has_planned: bool) {
+        if self.has_planned.swap(has_planned, Ordering::AcqRel) != has_planned {
+            self.hub.advance_epoch();
+        }
     }
 
     /// Removes all planned faults.
     pub fn unplan(&self) {
         self.planned.lock().clear();
-        self.has_planned.store(false, Ordering::Release);
+        self.set_has_planned(false);
     }
 
     /// Removes and returns the fault that a test has scheduled for a message of this name, if there is one.
@@ -433,7 +444,7 @@ impl Recorder {
         found.times = found.times.saturating_sub(1);
         let fault = found.fault.clone();
         planned.retain(|plan| plan.times > 0);
-        self.has_planned.store(!planned.is_empty(), Ordering::Release);
+        self.set_has_planned(!planned.is_empty());
         Some(fault)
     }
 

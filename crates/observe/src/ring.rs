@@ -150,8 +150,8 @@ impl MessageRecorderState {
         hub: &Hub,
         path: &str,
     ) -> (usize, MessageSubscriberMask) {
-        let epoch = hub.epoch();
-        let known = self.kinds.iter().position(|kind| kind.stats.message == message);
+        // The messages of an actor's start come first, and are rare.
+        let known = self.kinds.iter().rposition(|kind| kind.stats.message == message);
         let known = known.unwrap_or_else(|| {
             let stats = KindStats { message, handled: 0, busy_ns: 0, slowest_ns: 0 };
             self.kinds.reserve_exact(1); // there are few, and thousands of recorders
@@ -162,11 +162,17 @@ impl MessageRecorderState {
             });
             self.kinds.len() - 1
         });
-        let kind = &mut self.kinds[known];
+        (known, self.interest(known, hub, path))
+    }
+
+    /// Returns the outputs that want the messages of a kind, which is an index into `kinds`.
+    pub fn interest(&mut self, kind: usize, hub: &Hub, path: &str) -> MessageSubscriberMask {
+        let epoch = hub.epoch();
+        let kind = &mut self.kinds[kind];
         if kind.epoch != epoch {
             kind.epoch = epoch;
-            kind.interest = hub.interest(path, message);
+            kind.interest = hub.interest(path, kind.stats.message);
         }
-        (known, kind.interest)
+        kind.interest
     }
 }

@@ -333,6 +333,10 @@ impl Hub {
         self.dropped.load(Ordering::Relaxed)
     }
 
+    pub(super) fn advance_epoch(&self) {
+        self.filter_epoch.changed();
+    }
+
     pub(super) fn epoch(&self) -> u64 {
         self.filter_epoch.epoch()
     }

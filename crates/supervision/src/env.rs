@@ -1,18 +1,13 @@
 //! The environment that the tree gives an actor: its path, its generation, and a way to report a failure.
 
 use super::instance::SharedActorInstanceState;
-use super::{ActorPath, ActorRef, Envelope, ExitReason, InstanceAddr, Receives};
-use actix::{Actor, AsyncContext, Context};
+use super::{ActorPath, ActorRef, Child, ChildContext, Envelope, ExitReason, InstanceAddr};
+use actix::{Actor, AsyncContext, Context, Handler};
 use duramen_model::{Clock, Disposition};
 use duramen_observe::{Mail, MailboxLengthCounter, Recorder};
 use slog::Logger;
 use std::fmt;
 use std::sync::Arc;
-
-/// An actor that the tree can supervise, which is any actor that runs in actix's `Context`.
-pub trait Child: Actor<Context = Context<Self>> {}
-
-impl<A: Actor<Context = Context<A>>> Child for A {}
 
 /// An actor's environment. The supervision tree passes it to the actor's factory at each start, for the actor to keep.
 pub struct ActorEnv<A: Child> {
@@ -81,14 +76,14 @@ impl<A: Child> ActorEnv<A> {
     }
 
     /// Returns an address that reaches only this instance and does not follow restarts.
-    pub fn addr(&self, context: &Context<A>) -> InstanceAddr<A> {
-        InstanceAddr::new(context.address(), Arc::clone(&self.mailbox))
+    pub fn addr(&self, context: &A::Context) -> InstanceAddr<A> {
+        InstanceAddr::new(context.own_address(), Arc::clone(&self.mailbox))
     }
 
     /// Sends the actor a message from itself, which is handled after the messages already in the mailbox.
     pub fn notify<M: Mail>(&self, context: &mut Context<A>, message: M)
     where
-        A: Receives<M>,
+        A: Actor<Context = Context<A>> + Handler<Envelope<M>>,
     {
         context.notify(Envelope::seal(message, &self.mailbox));
     }

@@ -1,7 +1,6 @@
 //! The envelope that wraps every message between actors. This is the only place where a message is stamped when it is
 //! sent and recorded when it is handled.
 
-use super::env::Child;
 use actix::Handler;
 use duramen_observe::{Mail, MailboxDepthGuard, MailboxLengthCounter, MessageFault, Stamp};
 use std::fmt;
@@ -28,10 +27,15 @@ impl<M: Mail> Envelope<M> {
         Self { stamp, queued_guard: mailbox.post(), message }
     }
 
+    pub(super) fn convert<N: From<M>>(self) -> Envelope<N> {
+        let Self { stamp, queued_guard, message } = self;
+        Envelope { stamp, queued_guard, message: message.into() }
+    }
+
     /// Passes the message to the actor's handler and records that it was handled.
     pub fn open<A>(self, actor: &mut A, context: &mut A::Context)
     where
-        A: Child + Handler<M, Result = ()>,
+        A: Handler<M, Result = ()>,
         M: actix::Message<Result = ()>,
     {
         let Self { stamp, queued_guard: posted, message } = self;
@@ -55,11 +59,6 @@ impl<M: fmt::Debug> fmt::Debug for Envelope<M> {
         write!(f, "Envelope({:?}, {:?})", self.stamp.id, self.message)
     }
 }
-
-/// An actor that receives messages `M` in envelopes.
-pub trait Receives<M: Mail>: Child + Handler<Envelope<M>> {}
-
-impl<A: Child + Handler<Envelope<M>>, M: Mail> Receives<M> for A {}
 
 /// Declares the message types that an actor receives. The actor must implement [`actix::Handler`] for each unwrapped
 /// message type.

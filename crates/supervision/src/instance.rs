@@ -4,15 +4,16 @@
 //! reason, and abort an actor. The future owns an `ReportActorExitOnDrop`, whose destructor reports the exit to the supervision
 //! tree, so no exit goes unreported.
 
-use super::env::{ActorEnv, Child};
+use super::address::{AddressOf, Child};
+use super::control::{InstanceControl, SupervisorToActorCommand};
+use super::env::ActorEnv;
 use super::exit::contain;
 use super::run::{SupervisionTreeMessage, TreeInboxSender};
 use super::shard::{ActorThread, Shard};
 use super::slot::{ActorSlot, InFlightRequests, RunningActorHandles, run_as};
-use super::{ActorRef, Admission, ExitReason, Load};
+use super::{ActorRef, ExitReason};
 use actix::dev::ContextFut;
-use actix::fut::{ActorStreamExt, wrap_stream};
-use actix::{ActorContext, AsyncContext, Context};
+use actix::{Actor, ActorContext, AsyncContext, Context};
 use duramen_observe::hang::HangSignal;
 use duramen_observe::{CurrentActorMessage, MailboxLengthCounter, Reading, Recorder};
 use futures_channel::mpsc;
@@ -23,35 +24,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Poll;
-use std::time::Duration;
 use tokio::sync::oneshot;
-
-/// A fault to inject into an actor, to see how the tree reacts.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Fault {
-    /// Panics with this text.
-    Panic(String),
-    /// Blocks the actor's thread for this long.
-    Hang(Duration),
-    /// Stops the actor as if it had stopped by itself.
-    Exit,
-    /// Rejects requests for this long, as if overloaded.
-    Fill {
-        /// The limit that the actor appears to have reached. A mailbox that is simulated as full still accepts one
-        /// message at a time.
-        what: Load,
-        /// The duration of the overload.
-        time: Duration,
-    },
-}
-
-/// A control message from the supervision tree to an actor instance. The channel needs no capacity limit, because it
-/// holds at most one stop, one ping, and the faults that tests inject.
-pub(super) enum SupervisorToActorCommand {
-    Stop,
-    Ping(u64),
-    Inject(Fault),
-}
 
 /// The state of an actor instance that both the instance and the supervision tree write to.
 pub(super) struct SharedActorInstanceState {
@@ -97,20 +70,29 @@ impl SharedActorInstanceState {
 pub(super) struct ActorLivenessCounters {
     pub(super) last_acked_ping: AtomicU64,
     pub(super) polls: AtomicU64,
+    pub(super) hosted_calls: AtomicU64,
     pub(super) in_poll: AtomicBool,
     pub(super) thread_polls: Arc<AtomicU64>,
 }
 
 impl ActorLivenessCounters {
     fn enter(&self) -> PollInProgressGuard<'_> {
-        self.polls.fetch_add(1, Ordering::AcqRel);
+        self.count_in(&self.polls)
+    }
+
+    pub(super) fn enter_hosted_call(&self) -> PollInProgressGuard<'_> {
+        self.count_in(&self.hosted_calls)
+    }
+
+    fn count_in(&self, counter: &AtomicU64) -> PollInProgressGuard<'_> {
+        counter.fetch_add(1, Ordering::AcqRel);
         self.thread_polls.fetch_add(1, Ordering::AcqRel);
         self.in_poll.store(true, Ordering::Release);
         PollInProgressGuard { progress: self }
     }
 }
 
-struct PollInProgressGuard<'a> {
+pub(super) struct PollInProgressGuard<'a> {
     progress: &'a ActorLivenessCounters,
 }
 
@@ -145,7 +127,41 @@ pub(super) trait StartableChildActor: Send {
     fn retract(&self, generation: u64);
 }
 
-type Factory<A> = dyn Fn(&mut Context<A>, ActorEnv<A>) -> A + Send + Sync;
+/// An actor together with its context.
+pub(super) trait RunningActor {
+    /// Runs other actors' code that has to come before [`RunningActor::poll`].
+    fn before_poll(&self) {}
+    /// Runs the actor until it has stopped.
+    fn poll(&mut self, cx: &mut std::task::Context<'_>) -> Poll<()>;
+    /// Stops the actor without calling its hooks.
+    fn terminate(&mut self);
+}
+
+impl<A: Actor<Context = Context<A>>> RunningActor for ContextFut<A, Context<A>> {
+    fn poll(&mut self, cx: &mut std::task::Context<'_>) -> Poll<()> {
+        Future::poll(Pin::new(self), cx)
+    }
+
+    fn terminate(&mut self) {
+        self.ctx().terminate();
+    }
+}
+
+/// A new instance, and its address.
+pub(super) type Launched<A> = (AddressOf<A>, Box<dyn RunningActor>);
+pub(super) type Factory<A> = dyn Fn(ActorEnv<A>, InstanceControl) -> Launched<A> + Send + Sync;
+
+/// Builds an instance that has a mailbox of its own.
+pub(super) fn launch<A: Actor<Context = Context<A>>>(
+    control: InstanceControl,
+    build: impl FnOnce(&mut Context<A>) -> A,
+) -> Launched<A> {
+    let mut context = Context::<A>::new();
+    let commands = control.attach::<A>(&mut context);
+    context.spawn(commands);
+    let actor = build(&mut context);
+    (context.address(), Box::new(context.into_future(actor)))
+}
 
 /// The `StartableChildActor` for actors of type `A`.
 pub(super) struct ChildActorRunner<A: Child> {
@@ -279,7 +295,9 @@ impl<A: Child> ActorInstanceStartArgs<A> {
             logger,
         } = self;
         let state = Arc::clone(&exit_guard.state);
-        let bounds = ActorAdmissionLimits {
+        let control = InstanceControl {
+            commands: control,
+            progress: Arc::clone(&progress),
             account: Arc::clone(&state.account),
             admission: exit_guard.slot.admission,
             mailbox_len_max,
@@ -298,18 +316,7 @@ impl<A: Child> ActorInstanceStartArgs<A> {
                 exit_guard.slot.state.recorder().path(),
             ));
             let _in = progress.enter();
-            let mut ctx = Context::<A>::new();
-            ctx.set_mailbox_capacity(mailbox_len_max);
-            let progress = Arc::clone(&progress);
-            ctx.spawn(
-                wrap_stream::<_, A>(control)
-                    .map(move |control, _, ctx: &mut Context<A>| {
-                        apply(control, ctx, &progress, &bounds)
-                    })
-                    .finish(),
-            );
-            let actor = factory(&mut ctx, env);
-            (ctx.address(), Box::new(ctx.into_future(actor)))
+            factory(env, control)
         });
         match built {
             Err(reason) => {
@@ -340,58 +347,9 @@ impl<A: Child> ActorInstanceStartArgs<A> {
     }
 }
 
-/// The limits on the in-flight requests and the mailbox length of one actor instance.
-struct ActorAdmissionLimits {
-    account: Arc<InFlightRequests>,
-    admission: Admission,
-    mailbox_len_max: usize,
-}
-
-impl ActorAdmissionLimits {
-    fn inject_overload<A: Child>(&self, what: Load, time: Duration, ctx: &mut Context<A>) {
-        let Admission { messages_max, bytes_max } = self.admission;
-        let injected = match what {
-            Load::Messages => self.account.inject_load(messages_max, 0),
-            Load::Bytes => self.account.inject_load(0, bytes_max),
-            Load::Mailbox => {
-                ctx.set_mailbox_capacity(1);
-                self.account.inject_load(0, 0)
-            }
-        };
-        let mailbox_len_max = self.mailbox_len_max;
-        ctx.run_later(time, move |_, ctx| {
-            ctx.set_mailbox_capacity(mailbox_len_max);
-            drop(injected);
-        });
-    }
-}
-
-fn apply<A: Child>(
-    control: SupervisorToActorCommand,
-    ctx: &mut Context<A>,
-    progress: &ActorLivenessCounters,
-    bounds: &ActorAdmissionLimits,
-) {
-    match control {
-        SupervisorToActorCommand::Stop | SupervisorToActorCommand::Inject(Fault::Exit) => {
-            ctx.stop()
-        }
-        SupervisorToActorCommand::Ping(number) => {
-            progress.last_acked_ping.store(number, Ordering::Release)
-        }
-        SupervisorToActorCommand::Inject(Fault::Panic(text)) => panic!("{text}"),
-        SupervisorToActorCommand::Inject(Fault::Hang(time)) => std::thread::sleep(time),
-        SupervisorToActorCommand::Inject(Fault::Fill { what, time }) => {
-            bounds.inject_overload(what, time, ctx)
-        }
-    }
-}
-
 /// The future that drives an actor. It completes once the actor has been dropped.
 struct ActorInstanceFuture<A: Child> {
-    /// The actor with its context. It is boxed because moving an `ActorInstanceFuture` within an async function can make the
-    /// compiler reserve space for it twice.
-    actor: Option<Box<ContextFut<A, Context<A>>>>,
+    actor: Option<Box<dyn RunningActor>>,
     killed: Option<oneshot::Receiver<()>>,
     progress: Arc<ActorLivenessCounters>,
     has_started: bool,
@@ -425,7 +383,7 @@ impl<A: Child> ActorInstanceFuture<A> {
         self.exit_guard.state.save_final_stats(self.exit_guard.slot.state.recorder());
         let dropped = contain(|| {
             if reason.is_crash() {
-                actor.ctx().terminate();
+                actor.terminate();
             }
             drop(actor);
         });
@@ -441,6 +399,7 @@ impl<A: Child> Future for ActorInstanceFuture<A> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut std::task::Context<'_>) -> Poll<()> {
         let this = &mut *self;
+        this.actor.iter().for_each(|actor| actor.before_poll());
         let _run = run_as(this.exit_guard.state.account.instance_id());
         let _scope = duramen_observe::enter(CurrentActorMessage::of_actor(
             this.exit_guard.slot.state.recorder().path(),
@@ -451,7 +410,7 @@ impl<A: Child> Future for ActorInstanceFuture<A> {
             return this.exit_with(ExitReason::Killed);
         }
         let Some(actor) = &mut this.actor else { return this.exit_with(ExitReason::Killed) };
-        match contain(|| Pin::new(actor).poll(cx)) {
+        match contain(|| actor.poll(cx)) {
             Ok(Poll::Ready(())) => this.exit_with(ExitReason::Normal),
             Err(reason) => this.exit_with(reason),
             Ok(Poll::Pending) => {

@@ -1,8 +1,7 @@
 //! The address of a single actor instance, for messages that must not reach a later instance.
 
-use super::env::Child;
-use super::{Envelope, Receives};
-use actix::Addr;
+use super::address::AddressOf;
+use super::{Child, Delivers, Envelope, Receives};
 use duramen_observe::{Mail, MailboxLengthCounter};
 use std::fmt;
 use std::sync::Arc;
@@ -13,26 +12,22 @@ use std::sync::Arc;
 /// restart must not be reported to the new instance, because it proves nothing about the recovered log. The address is
 /// cheap to clone and can be used from any thread.
 pub struct InstanceAddr<A: Child> {
-    addr: Addr<A>,
+    addr: AddressOf<A>,
     mailbox: Arc<MailboxLengthCounter>,
 }
 
 impl<A: Child> InstanceAddr<A> {
-    pub(super) fn new(addr: Addr<A>, mailbox: Arc<MailboxLengthCounter>) -> Self {
+    pub(super) fn new(addr: AddressOf<A>, mailbox: Arc<MailboxLengthCounter>) -> Self {
         Self { addr, mailbox }
     }
 
     /// Delivers the result of background work that the instance started. The message is never rejected because of load,
     /// but it is dropped if the instance has exited.
-    #[allow(
-        clippy::disallowed_methods,
-        reason = "completions are bounded by the work under way, and losing one would hang it"
-    )]
     pub fn complete<M: Mail>(&self, message: M)
     where
         A: Receives<M>,
     {
-        self.addr.do_send(Envelope::seal(message, &self.mailbox));
+        self.addr.deliver(Envelope::seal(message, &self.mailbox));
     }
 }
 

@@ -67,6 +67,7 @@
 //! - An actor gets an [`ActorEnv`] from its factory, and responds through a [`Reply`].
 //! - [`ChildSpec`] and [`SupervisorSpec`] say which children restart, when, and how often.
 //! - An actor that may block belongs on a [`Shard`], whose thread is replaced if it hangs.
+//! - Actors that exist by the thousand are [`Hosted`]: those of one thread share a mailbox, and can work in rounds.
 //! - A [`TreeHandle`] inspects and controls the running tree.
 //!
 //! This crate uses these terms:
@@ -83,11 +84,14 @@
 
 #![warn(missing_docs)]
 
+mod address;
+mod control;
 mod env;
 mod envelope;
 mod error;
 mod exit;
 mod fence;
+mod hosted;
 mod instance;
 mod instance_addr;
 mod path;
@@ -109,12 +113,14 @@ mod watchdog;
 #[cfg(test)]
 mod tests;
 
-pub use env::{ActorEnv, Child};
-pub use envelope::{Envelope, Receives};
+pub use address::{Address, Child, ChildContext, Delivers, Receives};
+pub use control::Fault;
+pub use env::ActorEnv;
+pub use envelope::Envelope;
 pub use error::{AskError, Escalation, Load, Refused, TreeError};
 pub use exit::{ExitReason, PanicTrace, contain};
 pub use fence::{Fence, FenceError, FenceToken, FencedDiskWriteGuard};
-pub use instance::Fault;
+pub use hosted::{HeldMessage, HostState, Hosted, HostedAddr, HostedContext};
 pub use instance_addr::InstanceAddr;
 pub use path::ActorPath;
 pub use probe::ShardProbe;

@@ -1,11 +1,12 @@
 //! Actor references, which stay valid across restarts, work from any thread, and apply admission limits before a
 //! message reaches the mailbox.
 
-use super::env::Child;
 use super::reply::{Pending, Reply};
 use super::slot::{ActorSlot, Permit, RunningActorHandles};
 use super::status::State;
-use super::{ActorPath, Admission, AskError, Envelope, Load, Receives, Refused};
+use super::{
+    ActorPath, Address, Admission, AskError, Child, Delivers, Envelope, Load, Receives, Refused,
+};
 use actix::prelude::SendError;
 use duramen_observe::Mail;
 use duramen_observe::hang::HangWatch;
@@ -75,9 +76,9 @@ impl<A: Child> ActorRef<A> {
     {
         self.slot.with_instance(false, |live| {
             let envelope = Envelope::seal(message, &live.mailbox);
-            live.addr.try_send(envelope).map_err(|error| match error {
-                SendError::Full(_) => self.slot.state.overloaded(Load::Mailbox),
-                SendError::Closed(_) => self.slot.state.current_rejection(),
+            live.addr.try_deliver(envelope).map_err(|error| match error {
+                SendError::Full(()) => self.slot.state.overloaded(Load::Mailbox),
+                SendError::Closed(()) => self.slot.state.current_rejection(),
             })
         })
     }
@@ -87,19 +88,15 @@ impl<A: Child> ActorRef<A> {
     ///
     /// # Errors
     /// Fails if the actor has no live instance.
-    #[allow(
-        clippy::disallowed_methods,
-        reason = "completions are bounded by the work under way, and losing one would hang it"
-    )]
     pub fn complete<M: Mail>(&self, message: M) -> Result<(), Refused>
     where
         A: Receives<M>,
     {
         self.slot.with_instance(true, |live| {
-            if live.account.has_ended() || !live.addr.connected() {
+            if live.account.has_ended() || !live.addr.is_connected() {
                 return Err(self.slot.state.current_rejection());
             }
-            live.addr.do_send(Envelope::seal(message, &live.mailbox));
+            live.addr.deliver(Envelope::seal(message, &live.mailbox));
             Ok(())
         })
     }

@@ -4,11 +4,10 @@
 //! The counters belong to an instance rather than to the actor. An abandoned thread keeps its mailbox forever, and the
 //! messages in it must not count against the next instance.
 
-use super::env::Child;
+use super::address::{AddressOf, Child};
 use super::shard::thread_is_abandoned;
 use super::status::State;
 use super::{ActorPath, Admission, ExitReason, Load, Refused};
-use actix::Addr;
 use arc_swap::ArcSwapOption;
 use duramen_model::Clock;
 use duramen_observe::hang::HangSignal;
@@ -60,6 +59,8 @@ pub(super) struct InFlightRequests {
     closing: AtomicBool,
     /// Whether the instance was abandoned, so that its requests will never get a reply.
     ended: AtomicBool,
+    /// The capacity of a hosted instance's mailbox.
+    pub(super) mailbox_len_max: AtomicUsize,
     waiters: Mutex<WakerSlab>,
 }
 
@@ -310,7 +311,7 @@ impl UntypedActorSlot {
 /// The handles through which callers send messages to the running instance of an actor.
 pub(super) struct RunningActorHandles<A: Child> {
     pub(super) generation: u64,
-    pub(super) addr: Addr<A>,
+    pub(super) addr: AddressOf<A>,
     pub(super) account: Arc<InFlightRequests>,
     pub(super) mailbox: Arc<MailboxLengthCounter>,
     pub(super) hang_signal: Option<Arc<HangSignal>>,

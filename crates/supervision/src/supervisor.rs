@@ -1,15 +1,16 @@
 //! Builds the supervision tree from supervisors and their children.
 
 use super::exit::install_hook;
-use super::instance::ChildActorRunner;
+use super::hosted;
+use super::instance::{self, ChildActorRunner, Factory};
 use super::run::{SupervisionTree, SupervisionTreeCommand, SupervisionTreeMessage};
 use super::slot::ActorSlot;
 use super::tree::SharedSupervisionTreeState;
 use super::{
-    ActorEnv, ActorPath, ActorRef, ActorThread, Child, ChildSpec, Kind, SupervisorSpec, TreeError,
-    TreeHandle,
+    ActorEnv, ActorPath, ActorRef, ActorThread, Child, ChildSpec, Hosted, HostedContext, Kind,
+    SupervisorSpec, TreeError, TreeHandle,
 };
-use actix::Context;
+use actix::{Actor, Context};
 use duramen_model::{Clock, SystemClock};
 use duramen_observe::{CrashSink, Hub, HubLimits};
 use slog::{Discard, Logger, o};
@@ -109,7 +110,7 @@ impl Supervisor {
     ///
     /// # Panics
     /// Panics if this supervisor already has a child with that name. See [`Supervisor::try_child`].
-    pub fn child<A: Child>(
+    pub fn child<A: Actor<Context = Context<A>>>(
         &self,
         spec: ChildSpec,
         thread: ActorThread,
@@ -122,11 +123,35 @@ impl Supervisor {
     ///
     /// # Errors
     /// Fails if this supervisor already has a child with that name.
-    pub fn try_child<A: Child>(
+    pub fn try_child<A: Actor<Context = Context<A>>>(
         &self,
         spec: ChildSpec,
         thread: ActorThread,
         factory: impl Fn(&mut Context<A>, ActorEnv<A>) -> A + Send + Sync + 'static,
+    ) -> Result<ActorRef<A>, TreeError> {
+        let launch = move |env, control| instance::launch(control, |context| factory(context, env));
+        self.add_actor(spec, thread, Arc::new(launch))
+    }
+
+    /// Like [`Supervisor::try_child`], for an actor that shares a mailbox with the others of its type on `thread`.
+    ///
+    /// # Errors
+    /// Fails if this supervisor already has a child with that name.
+    pub fn try_hosted_child<A: Hosted>(
+        &self,
+        spec: ChildSpec,
+        thread: ActorThread,
+        factory: impl Fn(&mut HostedContext<A>, ActorEnv<A>) -> A + Send + Sync + 'static,
+    ) -> Result<ActorRef<A>, TreeError> {
+        let launch = move |env, control| hosted::launch(env, control, &factory);
+        self.add_actor(spec, thread, Arc::new(launch))
+    }
+
+    fn add_actor<A: Child>(
+        &self,
+        spec: ChildSpec,
+        thread: ActorThread,
+        factory: Arc<Factory<A>>,
     ) -> Result<ActorRef<A>, TreeError> {
         let path = self.path.child(&spec.name);
         let parent = self.id;
@@ -137,7 +162,6 @@ impl Supervisor {
         let slot = ActorSlot::<A>::new(Arc::clone(&slot_state), spec.admission);
         let actor = ActorRef::new(Arc::clone(&slot));
         let mailbox_len_max = spec.mailbox_len_max;
-        let factory = Arc::new(factory);
         let runner = ChildActorRunner { slot, mailbox_len_max, thread, factory };
         let spec = Box::new(spec);
         let runner = Box::new(runner);

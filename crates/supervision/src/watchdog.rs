@@ -39,7 +39,9 @@ pub(super) struct ActorProgressSnapshot {
     pub(super) finished: u64,
     /// The number of times the actor's task was polled.
     pub(super) polls: u64,
-    /// Whether the actor's task is being polled right now.
+    /// The number of messages that the actor has handled in its host's task. Pings do not go through that.
+    pub(super) hosted_calls: u64,
+    /// Whether the actor's code is running right now.
     pub(super) in_poll: bool,
     /// The number of times any supervised task was polled on the actor's thread.
     pub(super) thread_polls: u64,
@@ -135,7 +137,8 @@ impl ActorWatchdog {
         now: Duration,
     ) -> WatchdogDecision {
         let reply = self.reply_staleness.check((snapshot.last_acked_ping, snapshot.finished), now);
-        let call = self.call_staleness.check((snapshot.in_poll, snapshot.polls), now);
+        let calls = snapshot.polls + snapshot.hosted_calls;
+        let call = self.call_staleness.check((snapshot.in_poll, calls), now);
         let thread = self.thread_staleness.check(snapshot.thread_polls, now);
         if snapshot.last_acked_ping >= self.last_sent_ping {
             let polls = snapshot.polls.saturating_sub(self.polls_at_last_ping);
@@ -177,6 +180,7 @@ impl ActorProgressSnapshot {
             last_acked_ping: progress.last_acked_ping.load(Ordering::Acquire),
             finished,
             polls: progress.polls.load(Ordering::Acquire),
+            hosted_calls: progress.hosted_calls.load(Ordering::Acquire),
             in_poll: progress.in_poll.load(Ordering::Acquire),
             thread_polls: progress.thread_polls.load(Ordering::Acquire),
         }
@@ -235,6 +239,7 @@ mod tests {
         last_acked_ping: 0,
         finished: 0,
         polls: 10,
+        hosted_calls: 0,
         in_poll: false,
         thread_polls: 50,
     };

@@ -356,7 +356,7 @@ impl PartitionHandle {
             group: GroupFacts::default(), // filled in by code that knows which nodes are reachable
             status: self.describe(),
             is_full: matches!(&*published.phase(), Phase::Full { .. }),
-            flush: published.flush_wait().get(),
+            flush: published.write_wait(),
             entry: published.raft_wait().get(),
             readers: published.readers().list(),
             service_failures: self.inner.service_failures.current(self.inner.clock.monotonic()),

@@ -3,20 +3,21 @@
 
 use super::background::Work;
 use super::flush_metrics::FlushMeasurement;
+use super::jobs::WRITE_JOB;
 use super::open_log::OpenLogWithJobState;
 use super::plan::CounterIncrementGuard;
 use super::pool::PoolThreadHandle;
 use super::worker::LogWorkerFailure;
-use super::{Append, SnapshotToInstall, bytes_of};
+use super::{Append, RunRetention, SnapshotToInstall, bytes_of};
 use crate::inspection::inspect_log;
 use crate::partition::facts::SLOW_FLUSH;
 use crate::raft::{AppendRejection, AppendResult, FlushOutcome, Persisted};
-use duramen_hooks::coverage_point;
 use duramen_hooks::injected::{InjectedBug, is_injected};
+use duramen_hooks::{coverage_point, knob};
 use duramen_log::compact::CompactionMode;
 use duramen_log::{Appended, Entry, LogError, Synced, Written, loss_marker, producers};
 use duramen_model::{Disposition, Durability, RaftIndex, with_causes};
-use duramen_observe::Wait;
+use duramen_observe::{Mail, Wait};
 use duramen_raft::HardState;
 use slog::{info, warn};
 use std::time::Duration;
@@ -25,9 +26,12 @@ use std::time::Duration;
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 /// The size from which an append counts as bulk data, whose write may block even without a sync.
 const LARGE_APPEND_BYTES: u64 = 256 << 10;
+/// A log that has grown by this much runs its housekeeping without waiting for the periodic reminder. Housekeeping writes
+/// a checkpoint, which limits how much recovery must read after a crash under a bulk load.
+const HOUSEKEEPING_AFTER_BYTES: u64 = 128 << 20;
 
 /// An append whose result has not been reported to the raft actor yet.
-pub(super) struct AppendNotYetReportedToRaft {
+pub(super) struct PendingAppend {
     number: u64,
     measurement: FlushMeasurement,
     /// A guard that includes this append in the node's count of pending appends that could use the journal. That count
@@ -36,7 +40,7 @@ pub(super) struct AppendNotYetReportedToRaft {
 }
 
 /// An append whose entries are in the log, but are not durable until the journal's next group commit (sync round).
-pub(super) struct AppendAwaitingJournalSync(AppendNotYetReportedToRaft, Appended);
+pub(super) struct AppendAwaitingJournalSync(PendingAppend, Appended);
 
 impl OpenLogWithJobState {
     /// Executes an append, and reports the result to the raft actor. If `pending_guard` is set, the append may use the
@@ -55,34 +59,33 @@ impl OpenLogWithJobState {
         let wants_journal = is_small
             && durability == Durability::Fsync
             && pending_guard.is_some()
-            && self.plan.io_pool.rounds.is_worthwhile(bytes);
+            && self.plan.io_pool.rounds.takes(bytes)
+            && self.plan.io_pool.rounds.is_worthwhile();
         if !is_small || durability == Durability::Fsync && !wants_journal {
             slot.may_block();
         }
         let fence = self.fence.clone();
         let _fenced = fence.enter()?;
-        let measurement = FlushMeasurement::begin(&self.plan, &entries, traces, queued_at);
-        let append = AppendNotYetReportedToRaft { number, measurement, pending_guard };
+        let measurement =
+            FlushMeasurement::begin(self.plan.clock.monotonic(), &entries, traces, queued_at);
+        let append = PendingAppend { number, measurement, pending_guard };
         let reset_to = install.as_ref().map(|install| install.start.index);
-        let appended = match self.write(hard_state.as_ref(), install, &entries, wants_journal, slot)
-        {
-            Ok(Some(appended)) => appended,
-            Ok(None) => {
-                let nothing =
-                    AppendResult { durability: self.config.durability, entries: Vec::new() };
-                return self.report(append, Ok(nothing));
-            }
-            // The log has already been reset for a snapshot, so treat the error as fatal. Merely rejecting the append
-            // would make the raft actor assume that the old log is intact.
-            Err(error) if reset_to == Some(self.log.last_index()) => return Err(error.into()),
-            Err(error) => return self.report(append, Err(error)),
-        };
+        let appended =
+            match self.write(hard_state.as_deref(), install, &entries, wants_journal, slot) {
+                Ok(Some(appended)) => appended,
+                Ok(None) => {
+                    let nothing =
+                        AppendResult { durability: self.config.durability, entries: Vec::new() };
+                    return self.report(append, Ok(nothing));
+                }
+                // The log has already been reset for a snapshot, so treat the error as fatal. Merely rejecting the append
+                // would make the raft actor assume that the old log is intact.
+                Err(error) if reset_to == Some(self.log.last_index()) => return Err(error.into()),
+                Err(error) => return self.report(append, Err(error)),
+            };
         self.remove_loss_marker(slot);
         let is_staged = wants_journal && self.log.stage(&entries);
-        self.plan.published.set_shares_syncs(is_staged);
-        if append.measurement.has_records() {
-            self.mark_used();
-        }
+        self.note_append(&append, &appended, is_staged);
         if durability < Durability::Fsync {
             let receipt = ConfirmedAppendDurability::weaker(self.log.written(), durability);
             return self.finish(append, appended, Ok(receipt));
@@ -103,6 +106,77 @@ impl OpenLogWithJobState {
             self.log.drop_behind(appended_bytes);
         }
         Ok(())
+    }
+
+    /// Executes a [plain](Append::is_plain) append without any I/O, and leaves it in `self.staged`. Gives the append
+    /// back if it needs [`OpenLogWithJobState::append`].
+    pub(super) fn try_append_in_memory(
+        &mut self,
+        job: Append,
+        queued_at: Duration,
+        pending_guard: CounterIncrementGuard,
+    ) -> Result<Option<Append>, LogWorkerFailure> {
+        if !self.may_skip_actor() || !self.plan.io_pool.rounds.takes(bytes_of(&job.entries)) {
+            return Ok(Some(job));
+        }
+        let fence = self.fence.clone();
+        let _fenced = fence.enter()?;
+        let Some(appended) = self.log.try_append_to_tail(&job.entries) else {
+            return Ok(Some(job));
+        };
+        let appended = appended?;
+        let Append { number, entries, traces, .. } = job;
+        // The flush includes the wait for the previous round, as it does for an append that is staged at once.
+        let measurement = FlushMeasurement::begin(queued_at, &entries, traces, queued_at);
+        let append = PendingAppend { number, measurement, pending_guard: Some(pending_guard) };
+        // If the journal declines the entries, another thread syncs the segment once the round has ended.
+        let is_staged = self.log.stage(&entries);
+        coverage_point!("journal.round-append");
+        coverage_point!("journal.round-append-declined", !is_staged);
+        self.note_append(&append, &appended, is_staged);
+        self.set_wait_reason(Wait::Sync);
+        self.staged = Some(AppendAwaitingJournalSync(append, appended));
+        Ok(None)
+    }
+
+    /// Returns whether neither the log actor nor anybody who watches it needs to see the next plain append.
+    fn may_skip_actor(&mut self) -> bool {
+        let is_ordinary = self.config.durability == Durability::Fsync
+            && !self.has_loss_marker
+            && self.plan.is_newest(&self.config)
+            && !is_injected(InjectedBug::FollowerNotSynced);
+        is_ordinary && !self.is_watched()
+    }
+
+    /// Returns whether a tap, the message log or an injected fault names this log's appends.
+    fn is_watched(&mut self) -> bool {
+        let epoch = Some(self.worker.recorder.watch_epoch());
+        if self.unwatched_in != epoch
+            && !self.worker.recorder.is_watched(WRITE_JOB)
+            && !self.worker.env.recorder().is_watched(Append::NAME)
+        {
+            self.unwatched_in = epoch;
+        }
+        self.unwatched_in != epoch
+    }
+
+    fn note_append(&mut self, append: &PendingAppend, appended: &Appended, is_staged: bool) {
+        self.plan.published.set_shares_syncs(is_staged);
+        let may_join_rounds = is_staged && self.may_skip_actor();
+        let bytes_max =
+            if may_join_rounds { self.plan.io_pool.rounds.in_memory_bytes_max() } else { 0 };
+        self.plan.published.set_round_bytes_max(bytes_max);
+        self.plan.metrics.appended_bytes.add(appended.bytes);
+        self.plan.io_pool.appended_bytes.add(appended.bytes);
+        if append.measurement.has_records() {
+            self.mark_used();
+        }
+        self.bytes_since_housekeeping += appended.bytes;
+        let enough_bytes = knob!("log.housekeeping-bytes", HOUSEKEEPING_AFTER_BYTES, [256 << 10]);
+        if self.bytes_since_housekeeping >= enough_bytes {
+            self.bytes_since_housekeeping = 0;
+            self.worker.reports.log.complete(RunRetention);
+        }
     }
 
     /// Removes the loss marker after an append at the level `fsync`. A leader sends only entries beyond those that it
@@ -179,15 +253,12 @@ impl OpenLogWithJobState {
         if rolls || appended.is_err() {
             inspect_log(&self.log);
         }
-        let appended = appended?;
-        self.plan.metrics.appended_bytes.add(appended.bytes);
-        self.plan.io_pool.appended_bytes.add(appended.bytes);
-        Ok(Some(appended))
+        appended.map(Some)
     }
 
     fn finish(
         &mut self,
-        append: AppendNotYetReportedToRaft,
+        append: PendingAppend,
         appended: Appended,
         receipt: Result<ConfirmedAppendDurability, LogError>,
     ) -> Result<(), LogWorkerFailure> {
@@ -205,7 +276,7 @@ impl OpenLogWithJobState {
     /// Reports the outcome of an append to the raft actor. The caller must have entered the log's write fence.
     fn report(
         &self,
-        AppendNotYetReportedToRaft { number, measurement, pending_guard }: AppendNotYetReportedToRaft,
+        PendingAppend { number, measurement, pending_guard }: PendingAppend,
         outcome: Result<AppendResult, LogError>,
     ) -> Result<(), LogWorkerFailure> {
         // Stop counting this append as pending before reporting it. Otherwise it could overlap with this log's next

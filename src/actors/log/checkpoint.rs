@@ -58,6 +58,7 @@ impl OpenLogWithJobState {
         let fence = self.fence.clone();
         let _fenced = fence.enter()?;
         self.set_wait_reason(Wait::Tend);
+        self.bytes_since_housekeeping = 0;
         // A checkpoint covers only entries that are durable in their segment. The same goes for a table with
         // transactions, which must not cover entries that a power cut removes.
         let has_transactions =

@@ -2,7 +2,7 @@
 //!
 //! The node stores each new configuration in the [`LogPlan`]. The log actor picks it up, and sends it to the open log
 //! through the same job queue as other work. Every append and housekeeping run therefore uses the configuration that
-//! was in effect when the actor scheduled it.
+//! was in effect when the actor scheduled it. A shard's round takes an append only if the log has the newest one.
 
 use super::jobs::LogJob;
 use super::open_log::OpenLogWithJobState;
@@ -93,6 +93,7 @@ impl LogPlan {
     pub fn set_config(&self, config: LogConfig) {
         let has_passes = config.policy.is_compaction_enabled;
         self.config_cell().store(Arc::new(config));
+        self.published.set_round_bytes_max(0);
         self.published.history().set_compaction_enabled(has_passes);
     }
 

@@ -19,15 +19,14 @@ pub(super) struct FlushMeasurement {
 
 impl FlushMeasurement {
     pub fn begin(
-        plan: &LogPlan,
+        started_at: Duration,
         entries: &[Entry],
         traces: Vec<TraceContext>,
         queued_at: Duration,
     ) -> Self {
         let records = entries.iter().map(|entry| entry.payload.records()).sum();
-        let since = plan.clock.monotonic();
         let bytes = super::bytes_of(entries);
-        Self { started_at: since, queued_at, records, bytes, traces }
+        Self { started_at, queued_at, records, bytes, traces }
     }
 
     pub fn has_records(&self) -> bool {

@@ -18,6 +18,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 
+/// The name under which an append is recorded while the pool executes it.
+pub(super) const WRITE_JOB: &str = "Write";
+
 /// A unit of work for the open log.
 #[derive(Debug)]
 pub(crate) enum LogJob {
@@ -94,7 +97,7 @@ impl LogJob {
     /// Returns the name under which the job appears in the log's message history, the `flush` recorder.
     const fn name(&self) -> &'static str {
         match self {
-            Self::Append(_) => "Write",
+            Self::Append(_) => WRITE_JOB,
             Self::Wait(_) => "Wait",
             Self::Sync => "Sync",
             Self::FinishSync(_) => "FinishSync",

@@ -1,6 +1,8 @@
-//! The log actor, through which all changes to a partition's log go. It queues each message as a job for the node's log
-//! pool. The pool's threads do all blocking work, and report completed writes directly to the raft actor. The log actor
-//! also runs the state machine for the partition's old records (`history/`).
+//! The log actor, which owns a partition's log. It queues each message as a job for the node's log pool. The pool's
+//! threads do all blocking work, and report completed writes directly to the raft actor. The log actor also runs the
+//! state machine for the partition's old records (`history/`).
+//!
+//! While several partitions are busy, their small appends reach the pool together instead (`round_appends.rs`).
 
 mod append;
 mod background;
@@ -19,6 +21,7 @@ mod pool;
 mod queue;
 mod reserve;
 mod retention;
+mod round_appends;
 mod rounds;
 mod saved_state;
 mod scheduler;
@@ -35,16 +38,18 @@ pub use jobs::RetentionDone;
 pub use plan::SingleNodeCheck;
 pub use plan::{LogPlan, SharedLogState};
 pub use pool::IoPool;
+pub use round_appends::RoundWriter;
+pub(crate) use round_appends::{RoundAppends, RoundInFlight};
 pub(crate) use rounds::JournalHost;
+pub(crate) use timers::now as timer_now;
 
 use super::raft::{LogReady, RaftActor, RetentionDue};
 use actix::prelude::*;
 use arc_swap::ArcSwapOption;
 use duramen_history::{Event, FollowerProgressTracker};
-use duramen_hooks::knob;
 use duramen_log::cold::ColdList;
 use duramen_log::producers::ProducerTable;
-use duramen_log::{Entry, ResetTo};
+use duramen_log::{Entry, EntryPayload, ResetTo};
 use duramen_model::{Disposition, RaftIndex};
 use duramen_observe::{Mail, MailLoad, TraceContext};
 use duramen_raft::HardState;
@@ -60,9 +65,6 @@ use worker::LogWorkerReplyAddrs;
 
 /// The interval at which the actor checks again whether a requested compaction run can start.
 const REQUEST_POLL: Duration = Duration::from_millis(250);
-/// A log that has grown by this much runs its housekeeping without waiting for the periodic reminder. Housekeeping writes
-/// a checkpoint, which limits how much recovery must read after a crash under a bulk load.
-const HOUSEKEEPING_AFTER_BYTES: u64 = 128 << 20;
 
 /// Returns the log actor's restart policy. The actor always restarts after a short backoff, and recovers the log from
 /// disk. If the log's files cannot be trusted, the actor requests quarantine instead; see [`Disposition`].
@@ -97,7 +99,7 @@ pub struct Append {
     /// An id that is echoed in the reply.
     pub number: u64,
     /// The new Raft hard state, if it has changed. It is written before the entries.
-    pub hard_state: Option<HardState>,
+    pub hard_state: Option<Box<HardState>>,
     /// A snapshot that resets the log before the entries are written.
     pub install: Option<Box<SnapshotToInstall>>,
     /// The consecutive entries to append. They replace any entries in the log at or after the first one's index.
@@ -174,8 +176,6 @@ pub struct LogActor {
     /// Whether another housekeeping run must start as soon as possible. A request that arrives during a run sets this,
     /// because that run may have missed the change that prompted the request.
     is_retention_due: bool,
-    /// The bytes that were appended since housekeeping was last requested.
-    bytes_since_housekeeping: u64,
     /// The timer for reconsidering a requested compaction run that cannot start yet.
     request_poll: Option<SpawnHandle>,
     /// Set when this actor instance stops, to cancel any compaction run or cold file copy that it has started.
@@ -207,7 +207,6 @@ impl LogActor {
             is_syncing: false,
             is_retaining: false,
             is_retention_due: false,
-            bytes_since_housekeeping: 0,
             request_poll: None,
             is_stopped,
             history,
@@ -219,7 +218,6 @@ impl LogActor {
     /// Only one run is active at a time, so that jobs do not pile up while a disk call hangs. A run also needs an open
     /// log and an attached raft actor, because they publish the state that determines which records may be removed.
     fn run_retention(&mut self) {
-        self.bytes_since_housekeeping = 0;
         let raft = self.raft.load();
         let may_start = !self.is_retaining && self.history.is_open();
         let raft = if may_start { raft.as_ref() } else { None };
@@ -231,7 +229,7 @@ impl LogActor {
     }
 
     /// Tells the raft actor that the log is ready, and starts any housekeeping that was waiting for that.
-    fn serve(&mut self, raft: &InstanceAddr<RaftActor>, ready: LogReady) {
+    fn serve(&mut self, raft: &InstanceAddr<RaftActor>, ready: Box<LogReady>) {
         raft.complete(ready);
         if self.is_retention_due {
             self.run_retention();
@@ -286,6 +284,17 @@ mail!(SyncSegment, Attach, WaitAwhile, AwaitSpace);
 mail_named!("Tend", RunRetention);
 mail_named!("TendWith", SaveAndRetain { producers });
 
+impl Append {
+    /// Returns whether the append changes nothing but the end of the log, and has records.
+    pub(crate) fn is_plain(&self) -> bool {
+        let is_data = |entry: &Entry| matches!(entry.payload, EntryPayload::Data(_));
+        self.hard_state.is_none()
+            && self.install.is_none()
+            && !self.entries.is_empty()
+            && self.entries.iter().all(is_data)
+    }
+}
+
 impl Mail for Append {
     const NAME: &'static str = "Append";
 
@@ -318,7 +327,7 @@ impl Handler<Attach> for LogActor {
     fn handle(&mut self, message: Attach, _: &mut Self::Context) {
         self.raft.store(Some(Arc::new(message.to.clone())));
         if let Some(ready) = self.ready.take() {
-            self.serve(&message.to, *ready);
+            self.serve(&message.to, ready);
         }
     }
 }
@@ -332,22 +341,7 @@ impl Handler<Append> for LogActor {
         if let Some(install) = &mut message.install {
             install.is_copying = is_copying;
         }
-        self.bytes_since_housekeeping += bytes_of(&message.entries);
-        if self.bytes_since_housekeeping
-            >= knob!("log.housekeeping-bytes", HOUSEKEEPING_AFTER_BYTES, [256 << 10])
-        {
-            self.run_retention();
-        }
-        let Some(jobs) = &self.jobs else { return };
-        let wakeup = jobs.send(LogJob::Append(message));
-        // A thread that is woken now would sync the journal for this append alone. Other partitions' appends from the
-        // same request or frame are usually just behind it.
-        if wakeup.is_needed() && self.plan.published.shares_syncs() {
-            context.spawn(fut::wrap_future(async move {
-                super::yield_to_ready_actors().await;
-                drop(wakeup);
-            }));
-        }
+        self.send(LogJob::Append(message));
     }
 }
 
@@ -405,7 +399,7 @@ impl Handler<Report> for LogActor {
                 self.history_opened(session, context);
                 self.adopt_config(context);
                 match self.raft.load_full() {
-                    Some(raft) => self.serve(&raft, *ready),
+                    Some(raft) => self.serve(&raft, ready),
                     None => self.ready = Some(ready),
                 }
             }

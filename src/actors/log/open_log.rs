@@ -16,6 +16,7 @@ use super::jobs::{LogJob, QueuedLogJob, Report};
 use super::plan::{CounterIncrementGuard, LogPlan};
 use super::pool::PoolThreadHandle;
 use super::queue::{JobQueuePollResult, LogJobQueue};
+use super::round_appends::RoundWriter;
 use super::rounds::LogAwaitingJournalSync;
 use super::saved_state::{read_hard_state, recover_producers};
 use super::worker::{LogWorker, LogWorkerFailure};
@@ -67,6 +68,10 @@ pub(crate) struct OpenLogWithJobState {
     /// The work to do when the log next becomes idle, and a guard that counts the log as recently written. An append of
     /// records sets this field, and it is cleared once the log has been idle for a while.
     pub(super) in_use: Option<(IdleLogAction, CounterIncrementGuard)>,
+    /// The bytes that were appended since housekeeping last began or was requested.
+    pub bytes_since_housekeeping: u64,
+    /// A [watch epoch](duramen_observe::Recorder::watch_epoch) in which nobody watched this log's appends.
+    pub unwatched_in: Option<u64>,
     /// Throttles log messages about slow flushes.
     pub last_slow_logged: LogThrottle,
     _open: CounterIncrementGuard,
@@ -148,8 +153,9 @@ impl OpenLogWithJobState {
         queue.park(self, idle);
     }
 
-    pub fn begin(
+    pub(super) fn begin(
         worker: LogWorker,
+        queue: &Arc<LogJobQueue>,
         fence: &mut Option<FenceToken>,
     ) -> Result<Self, LogWorkerFailure> {
         let plan = Arc::clone(&worker.plan);
@@ -162,7 +168,7 @@ impl OpenLogWithJobState {
             }
         };
         waits.set(Wait::Recovery, &*plan.clock);
-        Self::recover(worker, fence.clone())
+        Self::recover(worker, RoundWriter(Arc::clone(queue)), fence.clone())
     }
 
     /// Closes the log after its actor has stopped. If closing fails, crash recovery runs when the log is next opened.
@@ -181,7 +187,11 @@ impl OpenLogWithJobState {
         }
     }
 
-    fn recover(worker: LogWorker, fence: FenceToken) -> Result<Self, LogWorkerFailure> {
+    fn recover(
+        worker: LogWorker,
+        writer: RoundWriter,
+        fence: FenceToken,
+    ) -> Result<Self, LogWorkerFailure> {
         let plan = Arc::clone(&worker.plan);
         let config = Arc::clone(&worker.first_config);
         let open = plan.count_open();
@@ -236,6 +246,7 @@ impl OpenLogWithJobState {
             next_offset,
             producers,
             view: log.view(),
+            writer,
         });
         worker.reports.log.complete(Report::Recovered(ready, Arc::clone(&cold)));
         Ok(Self {
@@ -254,6 +265,8 @@ impl OpenLogWithJobState {
             has_loss_marker,
             in_use: None,
             awaiting_space: None,
+            bytes_since_housekeeping: 0,
+            unwatched_in: None,
             last_slow_logged: LogThrottle::default(),
             _open: open,
         })

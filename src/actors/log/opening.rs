@@ -29,7 +29,7 @@ pub(super) fn start(
     let waits = plan.published.flush_wait();
     recorder.waits_by(waits);
     waits.set(Wait::Recovery, &*plan.clock);
-    let (sender, jobs) = queue::channel(&recorder, &plan, config.durability);
+    let (sender, jobs) = queue::channel(&recorder, &plan, config.durability, reports.log.clone());
     let io_pool = Arc::clone(&plan.io_pool);
     let thread_guard = plan.count_thread();
     let worker = LogWorker { plan, first_config: config, env: env.clone(), reports, recorder };
@@ -82,7 +82,7 @@ impl LogOpeningTask {
         let mut shortage = admitted.is_none().then_some(ResourceShortage::Files);
         let mut reason = String::new();
         if shortage.is_none() {
-            worker.run(|| match OpenLogWithJobState::begin(worker.clone(), &mut fence) {
+            worker.run(|| match OpenLogWithJobState::begin(worker.clone(), &jobs, &mut fence) {
                 Ok(log) => {
                     drop(admitted);
                     Box::new(log).run(&jobs, slot)

@@ -7,7 +7,7 @@ use super::background::Background;
 use super::background_queue::{BackgroundQueue, BackgroundTask};
 use super::opening::LogOpeningTask;
 use super::queue::LogJobQueue;
-use super::rounds::{JournalGroupCommitter, JournalHost, LogAwaitingJournalSync};
+use super::rounds::{JournalGroupCommitter, JournalHost, LogAwaitingJournalSync, RoundMember};
 use super::scheduler::{
     IoPoolScheduler, IoTaskOrJournalSync, IoTaskPriority, LINGER, PoolThreadActionAfterWakeup,
     RunningThreadToken, WorkerWakeupAction,
@@ -22,7 +22,7 @@ use std::io;
 use std::sync::Arc;
 use std::thread::Thread;
 
-type PoolState = IoPoolScheduler<IoTask, LogAwaitingJournalSync, Thread>;
+type PoolState = IoPoolScheduler<IoTask, RoundMember, Thread>;
 
 /// The thread pool for the disk work of logs. There is one per node.
 #[derive(Default)]
@@ -56,25 +56,6 @@ impl IoTask {
             Self::Run { queue, .. } if queue.is_urgent => IoTaskPriority::Controller,
             Self::Run { priority, .. } => *priority,
             Self::Open(_) | Self::Background => IoTaskPriority::Other,
-        }
-    }
-}
-
-/// Wakes the thread that the scheduler chose for a new task, if any, when it is dropped. Until then, further tasks queue
-/// up for the same thread. Those tasks set the scheduler's alarm, so a holder that hangs does not block them.
-#[derive(Default)]
-pub(super) struct PendingWakeup(Option<Thread>);
-
-impl PendingWakeup {
-    pub fn is_needed(&self) -> bool {
-        self.0.is_some()
-    }
-}
-
-impl Drop for PendingWakeup {
-    fn drop(&mut self) {
-        if let Some(thread) = &self.0 {
-            thread.unpark();
         }
     }
 }
@@ -167,14 +148,21 @@ impl IoPool {
     ///
     /// # Errors
     /// Fails if the pool has no thread and cannot start one. The task stays queued, and the pool retries later.
-    pub(super) fn submit(self: &Arc<Self>, task: IoTask) -> io::Result<PendingWakeup> {
+    pub(super) fn submit(self: &Arc<Self>, task: IoTask) -> io::Result<()> {
         let priority = task.priority();
         let now = timers::now();
         let mut state = self.state.lock();
-        match state.submit(priority, task, now) {
-            WorkerWakeupAction::Wake(thread) => Ok(PendingWakeup(Some(thread))),
-            action => self.act(state, action).map(|()| PendingWakeup::default()),
-        }
+        let action = state.submit(priority, task, now);
+        self.act(state, action)
+    }
+
+    /// Adds a shard's appends to the journal's next round, and finds a thread for that round.
+    pub(super) fn submit_to_round(self: &Arc<Self>, member: RoundMember) {
+        let now = timers::now();
+        let mut state = self.state.lock();
+        let action = state.submit_to_round(member, now);
+        // The error is ignored, because a failure to spawn a thread sets an alarm.
+        let _ = self.act(state, action);
     }
 
     /// Queues work that runs beside a log's jobs. Only a thread of the pool calls this.
@@ -188,7 +176,7 @@ impl IoPool {
 
     /// Adds a log to the journal's next group commit (sync round). Only a thread of the pool calls this.
     pub(super) fn join_round(&self, log: LogAwaitingJournalSync) {
-        self.state.lock().join_round(log, timers::now);
+        self.state.lock().join_round(RoundMember::Staged(log), timers::now);
     }
 
     /// Runs the pool's scheduler when the timer that it requested with [`WorkerWakeupAction::Alarm`] fires.
@@ -252,10 +240,12 @@ impl IoPool {
                         task();
                     }
                 }
-                IoTaskOrJournalSync::Round(logs) => {
+                IoTaskOrJournalSync::Round(members) => {
+                    let (logs, end_signals) = self.rounds.stage(members);
                     self.rounds.sync(&logs, &self.background);
                     self.state.lock().round_ended();
                     logs.into_iter().for_each(LogAwaitingJournalSync::finish);
+                    drop(end_signals);
                 }
             }
         }
@@ -265,7 +255,7 @@ impl IoPool {
     fn next(
         self: &Arc<Self>,
         epoch: &mut RunningThreadToken,
-    ) -> Option<IoTaskOrJournalSync<IoTask, LogAwaitingJournalSync>> {
+    ) -> Option<IoTaskOrJournalSync<IoTask, RoundMember>> {
         let mut state = self.state.lock();
         loop {
             let mut now = timers::now();

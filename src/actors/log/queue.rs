@@ -1,14 +1,16 @@
 //! The job queue between a log actor and the I/O pool. While no thread works on the open log, the log is stored, or
 //! *parked*, in this queue.
 
+use super::LogActor;
 use super::jobs::{LogJob, QueuedLogJob};
 use super::open_log::OpenLogWithJobState;
-use super::plan::LogPlan;
-use super::pool::{IoPool, IoTask, PendingWakeup, PoolThreadHandle};
+use super::plan::{CounterIncrementGuard, LogPlan};
+use super::pool::{IoPool, IoTask, PoolThreadHandle};
 use super::scheduler::IoTaskPriority;
 use super::timers::{self, TimerRecipient};
 use duramen_model::Durability;
 use duramen_observe::{MailboxLengthCounter, Recorder};
+use duramen_supervision::InstanceAddr;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::fmt;
@@ -27,7 +29,8 @@ pub(super) struct LogJobSender {
 
 pub(super) struct LogJobQueue {
     state: Mutex<LogJobQueueState>,
-    io_pool: Arc<IoPool>,
+    pub io_pool: Arc<IoPool>,
+    pub actor: InstanceAddr<LogActor>,
     /// Whether the thread pool runs this log's jobs before those of other logs.
     pub is_urgent: bool,
 }
@@ -74,10 +77,11 @@ pub(super) fn channel(
     recorder: &Arc<Recorder>,
     plan: &LogPlan,
     durability: Durability,
+    actor: InstanceAddr<LogActor>,
 ) -> (LogJobSender, Arc<LogJobQueue>) {
     let io_pool = Arc::clone(&plan.io_pool);
     let is_urgent = plan.is_urgent;
-    let queue = Arc::new(LogJobQueue { state: Mutex::default(), io_pool, is_urgent });
+    let queue = Arc::new(LogJobQueue { state: Mutex::default(), io_pool, actor, is_urgent });
     let mailbox = MailboxLengthCounter::for_new_incarnation(recorder);
     let mut jobs = LogJobSender { queue: Arc::clone(&queue), mailbox, may_share_syncs: false };
     jobs.set_durability(plan, durability);
@@ -111,6 +115,15 @@ impl LogJobQueue {
             None if state.is_closed => JobQueuePollResult::Close,
             None => JobQueuePollResult::Nothing,
         }
+    }
+
+    /// Takes the log out of the queue for the calling thread, unless it has other work or another thread has it.
+    pub fn take_idle_log(&self) -> Option<(Box<OpenLogWithJobState>, CounterIncrementGuard)> {
+        let mut state = self.state.lock();
+        let has_work = !state.jobs.is_empty() || state.is_closed;
+        let log = state.parked.take_if(|log| !has_work && log.staged.is_none())?;
+        let thread_guard = log.plan.count_thread();
+        Some((log, thread_guard))
     }
 
     /// Whether the log actor has stopped.
@@ -162,8 +175,8 @@ impl LogJobQueue {
         self: &Arc<Self>,
         mut state: MutexGuard<'_, LogJobQueueState>,
         is_due: bool,
-    ) -> std::io::Result<PendingWakeup> {
-        let Some(log) = &state.parked else { return Ok(PendingWakeup::default()) };
+    ) -> std::io::Result<()> {
+        let Some(log) = &state.parked else { return Ok(()) };
         let waits_until = state.waits_until();
         if is_due || state.is_closed || !state.jobs.is_empty() && waits_until.is_none() {
             let is_awaited =
@@ -173,7 +186,7 @@ impl LogJobQueue {
                 &mut state.is_scheduled[usize::from(priority == IoTaskPriority::Other)],
                 true,
             ) {
-                return Ok(PendingWakeup::default());
+                return Ok(());
             }
             drop(state);
             return self.io_pool.submit(IoTask::Run { queue: Arc::clone(self), priority });
@@ -184,7 +197,7 @@ impl LogJobQueue {
             drop(state);
             self.io_pool.timers.set(until, TimerRecipient::Log(Arc::downgrade(self)));
         }
-        Ok(PendingWakeup::default())
+        Ok(())
     }
 }
 
@@ -201,8 +214,7 @@ impl LogJobSender {
         self.send(job);
     }
 
-    /// Queues a job. A sleeping pool starts on it when the result is dropped.
-    pub fn send(&self, job: LogJob) -> PendingWakeup {
+    pub fn send(&self, job: LogJob) {
         let is_counted = self.may_share_syncs && job.has_records();
         let pending_guard = is_counted.then(|| self.queue.io_pool.rounds.count_append());
         let queued = QueuedLogJob::new(job, &self.mailbox, pending_guard);

@@ -5,9 +5,11 @@ use super::background::{Background, Work};
 use super::open_log::OpenLogWithJobState;
 use super::plan::CounterIncrementGuard;
 use super::queue::LogJobQueue;
+use super::round_appends::{RoundAppends, RoundEndSignal};
 use super::timers;
 use crate::journal::{JournalActor, RoundPanicked, SyncsDue};
 use arc_swap::ArcSwapOption;
+use duramen_log::TAIL_APPEND_BYTES_MAX;
 use duramen_log::journal::Journal;
 use duramen_observe::{MailLoad, Recorder, Stamp};
 use duramen_supervision::{ExitReason, InstanceAddr};
@@ -60,12 +62,27 @@ impl JournalGroupCommitter {
         self.appends.load(Ordering::Relaxed) > 0
     }
 
-    /// Returns whether an append of `bytes` should use the journal. Sharing a sync pays off only while several logs are
-    /// busy, so this is true for small concurrent appends, and for `STICKY_APPENDS` appends afterwards.
-    pub fn is_worthwhile(&self, bytes: u64) -> bool {
-        if bytes >= self.bypass_bytes || self.has_panicked.load(Ordering::Relaxed) {
-            return false;
+    /// Notes that a log without a pending append is about to get one. It may wait for a round to end, and so never be
+    /// counted together with that round's appends.
+    pub fn note_new_append(&self) {
+        if self.has_pending_appends() {
+            self.sticky_appends_left.store(STICKY_APPENDS, Ordering::Relaxed);
         }
+    }
+
+    /// Returns whether an append of `bytes` may use the journal.
+    pub fn takes(&self, bytes: u64) -> bool {
+        bytes < self.bypass_bytes && !self.has_panicked.load(Ordering::Relaxed)
+    }
+
+    /// Returns the size from which a round cannot execute an append by itself.
+    pub fn in_memory_bytes_max(&self) -> u64 {
+        self.bypass_bytes.min(TAIL_APPEND_BYTES_MAX)
+    }
+
+    /// Returns whether the next append should use the journal. Sharing a sync pays off only while several logs are
+    /// busy, so this is true for concurrent appends, and for `STICKY_APPENDS` appends or rounds afterwards.
+    pub fn is_worthwhile(&self) -> bool {
         if self.appends.load(Ordering::Relaxed) > 1 {
             self.sticky_appends_left.store(STICKY_APPENDS, Ordering::Relaxed);
             return true;
@@ -74,9 +91,29 @@ impl JournalGroupCommitter {
         self.sticky_appends_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok()
     }
 
+    /// Stages the shards' appends. Returns all logs that wait for the round, and the signals to drop after it.
+    pub fn stage(
+        &self,
+        members: Vec<RoundMember>,
+    ) -> (Vec<LogAwaitingJournalSync>, Vec<RoundEndSignal>) {
+        let mut logs = Vec::new();
+        let mut end_signals = Vec::new();
+        for member in members {
+            match member {
+                RoundMember::Staged(log) => logs.push(log),
+                RoundMember::Shard(appends, end_signal) => {
+                    appends.stage(self.is_worthwhile(), &mut logs);
+                    end_signals.push(end_signal);
+                }
+            }
+        }
+        (logs, end_signals)
+    }
+
     /// Writes the staged appends of `logs` to the journal, and makes them durable with one sync. Blocks on the disk.
     pub fn sync(&self, logs: &[LogAwaitingJournalSync], background: &Background) {
-        let (Some(journal), host) = (&self.journal, self.host.load_full()) else { return };
+        let Some(journal) = self.journal.as_ref().filter(|_| !logs.is_empty()) else { return };
+        let host = self.host.load_full();
         let bytes = logs.iter().map(|waiting| waiting.log.staged_bytes()).sum();
         let load = MailLoad { items: logs.len() as u32, bytes };
         let _handled = host.as_ref().map(|host| {
@@ -113,6 +150,14 @@ impl JournalGroupCommitter {
                 "because" => %exit);
         }
     }
+}
+
+/// Something that waits for the journal's next round.
+pub(super) enum RoundMember {
+    /// A log whose append a thread of the pool has executed as a job.
+    Staged(LogAwaitingJournalSync),
+    /// Appends that the round itself executes.
+    Shard(RoundAppends, RoundEndSignal),
 }
 
 /// A log whose append is waiting for the journal's next round, which syncs the appends of several logs together.

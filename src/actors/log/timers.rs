@@ -6,6 +6,7 @@ use super::queue::LogJobQueue;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
+use std::task::Waker;
 use std::time::{Duration, Instant};
 
 /// The time for which the timer thread waits without any pending alarm before it exits.
@@ -14,14 +15,15 @@ const LINGER: Duration = Duration::from_millis(250);
 /// Returns the real monotonic time, bypassing the node's clock. The pool's timers only schedule work, and must expire
 /// even if a test has stopped the node's clock.
 #[allow(clippy::disallowed_methods, reason = "threads wait in real time")]
-pub(super) fn now() -> Instant {
+pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// The log or I/O pool that is notified when an alarm fires.
+/// The log, I/O pool or task that is notified when an alarm fires.
 pub(super) enum TimerRecipient {
     Log(Weak<LogJobQueue>),
     Pool(Weak<IoPool>),
+    Task(Waker),
 }
 
 /// The timer that all logs share. Its thread runs only while alarms are pending.
@@ -33,7 +35,7 @@ pub(super) struct SharedLogTimer {
 
 #[derive(Default)]
 struct LogTimerState {
-    /// The pending alarms. A log sets an alarm only if it has no earlier one, which bounds their number.
+    /// The pending alarms. A log sets an alarm only if it has no earlier one, and a shard one for each round.
     alarms: BTreeMap<(Instant, u64), TimerRecipient>,
     count: u64,
     has_thread: bool,
@@ -93,6 +95,7 @@ impl TimerRecipient {
         match self {
             Self::Log(queue) => queue.upgrade().into_iter().for_each(|queue| queue.alarm(at)),
             Self::Pool(pool) => pool.upgrade().into_iter().for_each(|pool| pool.alarm()),
+            Self::Task(waker) => waker.wake_by_ref(),
         }
     }
 }

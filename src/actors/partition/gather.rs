@@ -2,10 +2,10 @@
 //! counts and returns a verdict.
 //!
 //! While a flush is in flight, proposals accumulate by themselves. Before a *small* flush it pays to wait briefly for
-//! the other producers that had requests outstanding recently. Waiting halves the number of flushes. With 64 producers,
-//! it was the only optimisation that raised throughput. A lone producer never waits, and neither do bulk writes.
+//! the other producers that had requests outstanding recently. Waiting halves the number of flushes. A lone producer
+//! never waits, and neither do bulk writes. The policy applies to one partition, or to all that share a shard's rounds.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Settings of the policy.
 #[derive(Debug, Clone, Copy)]
@@ -62,16 +62,90 @@ impl FlushBatchingPolicy {
         unacknowledged: usize,
         waited: bool,
     ) -> FlushDecision {
-        const DECAY: f32 = 31.0 / 32.0;
-        let outstanding = (pending + unacknowledged) as f32;
-        self.peak = (self.peak * DECAY).max(outstanding);
-        let alone = self.peak <= 1.0;
-        let enough = pending as f32 >= self.peak * self.options.fraction;
-        if waited || alone || enough || bytes >= self.options.bytes_enough {
+        let wanted = self.wanted(pending + unacknowledged);
+        if waited || pending >= wanted || bytes >= self.options.bytes_enough {
             FlushDecision::Flush
         } else {
             FlushDecision::Wait
         }
+    }
+
+    /// Notes how many proposals are outstanding, and returns how many pending ones are worth a flush.
+    fn wanted(&mut self, outstanding: usize) -> usize {
+        const DECAY: f32 = 31.0 / 32.0;
+        self.peak = (self.peak * DECAY).max(outstanding as f32);
+        if self.peak <= 1.0 { 0 } else { (self.peak * self.options.fraction).ceil() as usize }
+    }
+}
+
+/// The most rounds in a row that start at once because earlier waits were in vain.
+const SKIPPED_ROUNDS_MAX: u32 = 64;
+
+/// Applies the policy to the proposals of all partitions that share a shard's rounds.
+///
+/// Their producers are less regular than those of one partition. A transaction, for example, alternates between many
+/// partitions and one. So after each wait that was in vain, twice as many rounds start without one.
+#[derive(Debug)]
+pub struct RoundGathering {
+    policy: FlushBatchingPolicy,
+    wait: Option<RoundWait>,
+    skips_left: u32,
+    /// The number of rounds that skipped their wait after the last one, if that was in vain.
+    last_skips: u32,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct RoundWait {
+    until: Instant,
+    wanted: usize,
+    pending_at_start: usize,
+}
+
+/// The proposals of a shard.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct RoundDemand {
+    /// Those that the next round would take.
+    pub pending: usize,
+    pub pending_bytes: usize,
+    /// All that have no response yet.
+    pub outstanding: usize,
+}
+
+impl RoundGathering {
+    pub fn new(options: GatherOptions) -> Self {
+        Self { policy: FlushBatchingPolicy::new(options), wait: None, skips_left: 0, last_skips: 0 }
+    }
+
+    /// Returns the time until which the next round should wait for more proposals, or `None` if it starts now.
+    pub fn wait_until(&mut self, demand: RoundDemand, now: Instant) -> Option<Instant> {
+        let RoundDemand { pending, pending_bytes, outstanding } = demand;
+        let GatherOptions { wait_max, bytes_enough, .. } = self.policy.options;
+        let is_enough = |wanted| pending >= wanted || pending_bytes >= bytes_enough;
+        match self.wait {
+            None => {
+                let wanted = self.policy.wanted(outstanding);
+                if self.skips_left > 0 {
+                    self.skips_left -= 1;
+                } else if !is_enough(wanted) && !wait_max.is_zero() {
+                    let until = now + wait_max;
+                    self.wait = Some(RoundWait { until, wanted, pending_at_start: pending });
+                }
+            }
+            Some(wait) if is_enough(wait.wanted) || now >= wait.until => {
+                let has_paid = is_enough(wait.wanted) || pending >= 2 * wait.pending_at_start;
+                self.last_skips =
+                    if has_paid { 0 } else { (2 * self.last_skips).clamp(1, SKIPPED_ROUNDS_MAX) };
+                self.skips_left = self.last_skips;
+                self.wait = None;
+            }
+            Some(_) => {}
+        }
+        self.wait.map(|wait| wait.until)
+    }
+
+    /// Ends the wait, because the round starts for another reason.
+    pub fn interrupt(&mut self) {
+        self.wait = None;
     }
 }
 
@@ -116,6 +190,43 @@ mod tests {
             (0..1_000).take_while(|_| gather.decide(2, 200, 0, false) == FlushDecision::Wait);
         let waits = waits.count();
         assert!((30..200).contains(&waits), "a peak of 64 decays to 2 in {waits} decisions");
+    }
+
+    #[allow(clippy::disallowed_methods, reason = "the policy only compares times")]
+    fn any_time() -> Instant {
+        Instant::now()
+    }
+
+    fn demand(pending: usize, outstanding: usize) -> RoundDemand {
+        RoundDemand { pending, pending_bytes: 100 * pending, outstanding }
+    }
+
+    #[test]
+    fn a_round_waits_for_the_other_producers_but_not_for_long() {
+        let mut rounds = RoundGathering::new(GatherOptions::default());
+        let now = any_time();
+        let deadline = now + GatherOptions::default().wait_max;
+        assert_eq!(rounds.wait_until(demand(1, 1), now), None, "a lone producer");
+        assert_eq!(rounds.wait_until(demand(10, 64), now), Some(deadline));
+        assert_eq!(rounds.wait_until(demand(50, 64), now), Some(deadline));
+        assert_eq!(rounds.wait_until(demand(60, 64), now), None);
+        assert_eq!(rounds.wait_until(demand(10, 64), now), Some(deadline));
+        assert_eq!(rounds.wait_until(demand(20, 64), deadline), None);
+    }
+
+    #[test]
+    fn waits_that_gain_nothing_become_rare() {
+        let mut rounds = RoundGathering::new(GatherOptions::default());
+        let now = any_time();
+        let mut waits = 0;
+        // One client alternates between four partitions and its transaction's coordinator.
+        for pending in [4, 1].repeat(500) {
+            if let Some(deadline) = rounds.wait_until(demand(pending, pending), now) {
+                waits += 1;
+                assert_eq!(rounds.wait_until(demand(pending, pending), deadline), None);
+            }
+        }
+        assert!((1..25).contains(&waits), "{waits} of 1,000 rounds have waited");
     }
 
     #[test]

@@ -13,7 +13,7 @@ use duramen_log::scrub::DamagedFileReporter;
 use duramen_log::{FreeSpaceWaiter, LogView};
 use duramen_model::memory::MemoryPool;
 use duramen_model::{Durability, NodeId, Offset, RaftIndex, ReplicaId, Term};
-use duramen_observe::WaitCell;
+use duramen_observe::{Wait, WaitCell};
 use duramen_raft::Membership;
 use parking_lot::RwLock;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -100,6 +100,8 @@ pub struct Published {
     flushes: AtomicU64,
     /// Whether the last append went through the node's journal, and so shared its disk sync with other partitions.
     shares_syncs: AtomicBool,
+    /// The size from which the next append should go to the log actor instead of the shard's round.
+    round_bytes_max: AtomicU64,
     /// Whether this partition's records may use the reserved disk space.
     uses_reserve: AtomicBool,
     entry_memory: EntryMemory,
@@ -143,6 +145,7 @@ impl Default for Published {
             is_quiet: AtomicBool::new(false),
             flushes: AtomicU64::new(0),
             shares_syncs: AtomicBool::new(false),
+            round_bytes_max: AtomicU64::new(0),
             uses_reserve: AtomicBool::new(false),
             entry_memory: EntryMemory::default(),
             response_memory: MemoryPool::default(),
@@ -290,6 +293,25 @@ impl Published {
 
     pub(crate) fn set_shares_syncs(&self, enabled: bool) {
         self.shares_syncs.store(enabled, Ordering::Relaxed);
+    }
+
+    pub(crate) fn round_bytes_max(&self) -> u64 {
+        self.round_bytes_max.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_round_bytes_max(&self, bytes: u64) {
+        self.round_bytes_max.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Returns what the partition's writes wait for, and since when. A log is still idle while its append waits for the
+    /// shard's previous round, which counts as a wait for that round's sync.
+    pub fn write_wait(&self) -> (Wait, Duration) {
+        match (self.flush_wait.get(), self.raft_wait.get()) {
+            ((Wait::Work, idle_since), (Wait::Flush, since)) if self.round_bytes_max() > 0 => {
+                (Wait::Sync, since.max(idle_since))
+            }
+            (wait, _) => wait,
+        }
     }
 
     /// Returns the cell that records what the log's disk I/O is currently waiting for.

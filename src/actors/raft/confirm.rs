@@ -1,6 +1,7 @@
 //! Confirms leadership for requests that append nothing, such as linearizable reads. Such a request has no commit to
 //! prove that this replica is still the leader, so its response waits until a majority has confirmed that.
 
+use super::RaftContext;
 use super::reads::ReadIndexSender;
 use super::{RaftActor, ReadIndex};
 use actix::prelude::*;
@@ -43,7 +44,7 @@ impl RaftActor {
     /// Rejects the batches whose producer sequence number is out of order, but only after confirming leadership. A
     /// leader that was deposed without noticing may lack a producer's latest batches. It would then report this error
     /// wrongly, and the error is fatal for most producers.
-    pub(super) fn reject_out_of_sequence(&mut self, context: &mut Context<Self>) {
+    pub(super) fn reject_out_of_sequence(&mut self, context: &mut RaftContext) {
         let rejected = self.proposals.take_out_of_sequence();
         if rejected.is_empty() {
             return;

@@ -3,6 +3,7 @@
 //! be committed, and only a leader accepts `DeleteRecords`.
 
 use super::RaftActor;
+use super::RaftContext;
 use duramen_api::partition::ProduceError;
 use duramen_log::batch;
 use duramen_model::{PeerEntry, PeerKind, PeerMessage, PeerPayload, ReplicaId};
@@ -18,14 +19,14 @@ impl RaftActor {
         if self.disk_full_reason.is_none() {
             return true;
         }
-        let leads = self.published_role.role == Some(Role::Leader);
+        let leads = self.is_published_leader();
         !self.needs_rebuild && (leads || self.ticks.is_multiple_of(ELECTION_SLOWDOWN))
     }
 
     /// Lets a group's only replica add members although its disk is full, so that the partition can move away. That
     /// needs a state machine without the rejected entries. If the reserve is full too, this repeats once per election
     /// timeout. Such a replica ticks only while members are to be added.
-    pub(super) fn rebuild_to_add_members(&mut self, context: &mut actix::Context<Self>) {
+    pub(super) fn rebuild_to_add_members(&mut self, context: &mut RaftContext) {
         if self.needs_rebuild && self.ticks.is_multiple_of(self.plan.options.election_ticks as u64)
         {
             let result = self.rebuild_raft();

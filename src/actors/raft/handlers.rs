@@ -1,12 +1,13 @@
 //! The raft actor's handlers for proposals, for peers' messages and for the log
 //! actor. The handlers that concern the members of its group are in [`super::members`].
 
+use super::RaftContext;
 use super::messages::Pump;
 use super::replica::LastPublishedRaftRole;
 use super::tail::RecentRaftEntryCache;
 use super::{
-    Committed, FromPeer, ListProducers, LogReady, PeerFound, PeerLost, Persisted, Propose,
-    RaftActor, ReadIndex, RetentionDue, SpaceReturned, TargetMembersChanged, Transfer, WaitOver,
+    Committed, FromPeer, LogReady, Persisted, Propose, QueuedPump, RaftActor, RetentionDue,
+    SpaceReturned, WaitOver,
 };
 use crate::inspection::ReplicaStateEvent;
 use crate::log::{RetentionDone, SaveAndRetain};
@@ -16,17 +17,11 @@ use duramen_api::partition::ProduceError;
 use duramen_hooks::coverage_point;
 use duramen_observe::{Answer, Receipt};
 use duramen_raft::{RecoveredRaftState, Role};
-use duramen_supervision::receives;
 use slog::info;
 use std::time::Duration;
 
 /// The retry delay for producers while the log cannot be opened because the process has too many files open.
 const OUT_OF_FILES_RETRY_AFTER: Duration = Duration::from_millis(250);
-
-receives!(
-    RaftActor: Propose, FromPeer, Committed, PeerLost, PeerFound, TargetMembersChanged, Transfer, ReadIndex, Pump,
-    LogReady, Persisted, WaitOver, SpaceReturned, RetentionDue, RetentionDone, ListProducers,
-);
 
 impl actix::Handler<Propose> for RaftActor {
     type Result = ();
@@ -42,14 +37,15 @@ impl actix::Handler<Propose> for RaftActor {
             message.answer.send(Err(self.not_leader()));
             return self.record_outcomes(vec![(Receipt::of_current(), Answer::Refused)]);
         }
+        let bytes = message.bytes;
         self.proposals.enqueue(message);
-        self.on_proposal_queued(context);
+        self.on_proposal_queued(bytes, context);
     }
 }
 
 impl RaftActor {
     /// Reacts to a newly queued proposal.
-    pub(super) fn on_proposal_queued(&mut self, context: &mut actix::Context<Self>) {
+    pub(super) fn on_proposal_queued(&mut self, bytes: usize, context: &mut RaftContext) {
         // Check for free disk space before rejecting the proposal. The log polls only a few times a second, so a client
         // may know that space was freed before the log does.
         if self.disk_full_reason.is_some() && self.plan.published.has_awaited_space() {
@@ -70,13 +66,10 @@ impl RaftActor {
                 self.proposals.reject_pending(&ProduceError::Restarting { message, retry_after });
             return self.record_outcomes(outcomes);
         }
-        // Normally the mailbox is drained first, so that more proposals share one disk sync. Skip that if the log uses
-        // the journal, which already shares one sync among many partitions.
-        if self.plan.published.shares_syncs() && !self.pump_queued {
-            self.pump_now(context)
-        } else {
-            self.queue_pump(context)
+        if self.queued_pump == Some(QueuedPump::Round) {
+            self.rounds.borrow_mut().count_proposals(1, bytes);
         }
+        self.queue_pump(context);
     }
 }
 
@@ -84,13 +77,13 @@ impl actix::Handler<Pump> for RaftActor {
     type Result = ();
 
     fn handle(&mut self, _: Pump, context: &mut Self::Context) {
-        self.pump_queued = false;
+        self.queued_pump = None;
         self.pump_now(context);
     }
 }
 
 impl RaftActor {
-    pub(super) fn pump_now(&mut self, context: &mut actix::Context<Self>) {
+    pub(super) fn pump_now(&mut self, context: &mut RaftContext) {
         let conditions = self.proposals.conditional_count();
         let result = self.pump();
         // Pump again if only some conditional writes were handled and no append has started. The others were deferred
@@ -129,11 +122,12 @@ impl actix::Handler<Committed> for RaftActor {
     }
 }
 
-impl actix::Handler<LogReady> for RaftActor {
+impl actix::Handler<Box<LogReady>> for RaftActor {
     type Result = ();
 
-    fn handle(&mut self, ready: LogReady, context: &mut Self::Context) {
-        let LogReady { hard_state, terms, next_offset, producers, view } = ready;
+    fn handle(&mut self, ready: Box<LogReady>, context: &mut Self::Context) {
+        let LogReady { hard_state, terms, next_offset, producers, view, writer } = *ready;
+        self.round_writer = Some(writer);
         self.report_state(ReplicaStateEvent::Recovered {
             hard_state: hard_state.as_ref(),
             producers: &producers.table,
@@ -206,7 +200,7 @@ impl actix::Handler<SpaceReturned> for RaftActor {
 }
 
 impl RaftActor {
-    fn resume_after_full_disk(&mut self, context: &mut actix::Context<Self>) {
+    fn resume_after_full_disk(&mut self, context: &mut RaftContext) {
         let Some(reason) = self.disk_full_reason.take() else { return };
         self.plan.published.set_space_wait(None);
         coverage_point!("space.writes-resumed");

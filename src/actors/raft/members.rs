@@ -6,10 +6,7 @@ use super::{
     Transfer,
 };
 use duramen_raft::{PolicyEffect, Role, TransferReason};
-use duramen_supervision::receives;
 use slog::{debug, warn};
-
-receives!(RaftActor: ConditionsChanged, EntriesStalled);
 
 impl actix::Handler<PeerLost> for RaftActor {
     type Result = ();

@@ -1,12 +1,14 @@
 //! The messages of the raft actor.
 
+use super::RaftActor;
+use crate::log::{RetentionDone, RoundWriter};
 use crate::partition::sequences::{BatchTransactionInfo, RecoveredProducerState};
 use crate::partition::table::{KeyHash, KeyLookupResult};
 use actix::Message;
 use duramen_api::keys::Condition;
 use duramen_api::partition::{AckSender, ReadError};
 use duramen_api::producers::ProducerState;
-use duramen_log::batch::ValidBatches;
+use duramen_log::batch::{ProducerBatch, ValidBatches};
 use duramen_log::{LogView, Placed};
 use duramen_model::memory::MemoryCharge;
 use duramen_model::{
@@ -14,7 +16,7 @@ use duramen_model::{
 };
 use duramen_observe::{Mail, MailLoad};
 use duramen_raft::{HardState, RunLengthEncodedRaftTerms};
-use duramen_supervision::{Permit, mail};
+use duramen_supervision::{Permit, hosted_mail, mail};
 use std::fmt;
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -73,7 +75,7 @@ pub struct ProposalPosition {
 #[rtype(result = "()")]
 pub(crate) struct ProposeIf {
     pub propose: Propose,
-    pub precondition: KeyWritePrecondition,
+    pub precondition: Box<KeyWritePrecondition>,
 }
 
 pub(crate) struct KeyWritePrecondition {
@@ -183,6 +185,7 @@ pub struct LogReady {
     pub producers: RecoveredProducerState,
     /// The log as readers see it.
     pub view: Arc<LogView>,
+    pub writer: RoundWriter,
 }
 
 /// A notification from the log actor that an [`super::super::log::Append`] has completed or was rejected.
@@ -231,16 +234,44 @@ pub struct SpaceReturned;
 #[rtype(result = "()")]
 pub struct RetentionDue;
 
-/// Sent by the actor to itself, to handle the pending proposals once the mailbox is drained.
+/// Sent by the actor to itself, to build an entry from the pending proposals.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct Pump;
 
-mail!(Committed, PeerLost, PeerFound, Transfer, ReadIndex, LogReady, WaitOver, SpaceReturned, Pump);
+hosted_mail!(RaftActor: pub enum RaftMail {
+    Propose(Propose),
+    ProposeIf(ProposeIf),
+    Pump(Pump),
+    Persisted(Persisted),
+    FromPeer(FromPeer),
+    Committed(Committed),
+    ReadIndex(ReadIndex),
+    PeerLost(PeerLost),
+    PeerFound(PeerFound),
+    EntriesStalled(EntriesStalled),
+    ConditionsChanged(ConditionsChanged),
+    TargetMembersChanged(TargetMembersChanged),
+    Transfer(Transfer),
+    RollbackProved(RollbackProved),
+    IndexChanged(IndexChanged),
+    ListProducers(ListProducers),
+    LogReady(Box<LogReady>),
+    WaitOver(WaitOver),
+    SpaceReturned(SpaceReturned),
+    RetentionDue(RetentionDue),
+    RetentionDone(RetentionDone),
+});
+
+mail!(Committed, PeerLost, PeerFound, Transfer, ReadIndex, WaitOver, SpaceReturned, Pump);
 mail!(ListProducers, IndexChanged);
 mail!(ConditionsChanged, EntriesStalled, RollbackProved);
 mail_named!("Desire", TargetMembersChanged);
 mail_named!("TendDue", RetentionDue);
+
+impl Mail for Box<LogReady> {
+    const NAME: &'static str = "LogReady";
+}
 
 impl Mail for Propose {
     const NAME: &'static str = "Propose";
@@ -288,6 +319,18 @@ impl Mail for Persisted {
 }
 
 impl ProposalBody {
+    /// Returns the producer information if this is an idempotent batch or a transaction marker. Such a proposal always
+    /// consists of a single batch.
+    pub(super) fn producer_batch(&self) -> Option<ProducerBatch> {
+        match self {
+            Self::Records(_) | Self::Copied(_) => None,
+            Self::Batches(whole)
+            | Self::Resumed(whole)
+            | Self::Transactional(whole, _)
+            | Self::Marker(whole) => whole.producer_batches().next(),
+        }
+    }
+
     fn records(&self) -> u32 {
         match self {
             Self::Records(records) => records.len() as u32,

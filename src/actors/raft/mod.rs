@@ -5,6 +5,8 @@
 //! The path of a proposal: `Propose` → pending → one entry with all pending proposals → `Append` to the log actor, and
 //! to the peers → `Persisted`, and the peers' responses → committed → published → acknowledged. One flush is in flight
 //! at a time, so a producer waits for the current flush, or on a busy node for its commit, and then for its own.
+//!
+//! The raft actors of a shard are [hosted](duramen_supervision::Hosted) together, and share their flushes (`rounds.rs`).
 
 mod confirm;
 mod copies;
@@ -24,8 +26,10 @@ mod receive;
 mod replica;
 mod resets;
 mod rollback;
+mod rounds;
 mod send;
 pub mod snapshots;
+mod staged;
 mod start;
 mod table;
 mod tail;
@@ -36,7 +40,6 @@ mod writes;
 
 pub use crate::partition::sequences::{BatchTransactionInfo, RecoveredProducerState};
 pub(crate) use heartbeats::SharedHeartbeats;
-use messages::Pump;
 pub use messages::{
     AppendRejection, AppendResult, FlushOutcome, FromPeer, ListProducers, LogReady, PeerFound,
     PeerLost, Persisted, ProposalBody, ProposalPermit, ProposalPosition, Propose, ReadIndex,
@@ -46,10 +49,13 @@ pub(crate) use messages::{
     Committed, IndexChanged, KeyWritePrecondition, ProposeIf, UnmetPrecondition,
 };
 pub use messages::{ConditionsChanged, EntriesStalled, RollbackProved};
+use messages::{Pump, RaftMail};
 pub use plan::{RaftOptions, RaftPlan};
 
 use super::inspection::ReplicaStateEvent;
-use super::log::{Append, Attach, AwaitSpace, LogActor, SnapshotToInstall, WaitAwhile};
+use super::log::{
+    Append, Attach, AwaitSpace, LogActor, RoundWriter, SnapshotToInstall, WaitAwhile,
+};
 use crate::partition::commit_wait::CommitWait;
 use crate::partition::gather::FlushDecision;
 use crate::partition::published::Phase;
@@ -62,19 +68,21 @@ use duramen_history::FollowerProgressTracker;
 use duramen_hooks::coverage_point;
 use duramen_hooks::raft_events::RaftEvent;
 use duramen_log::{Entry, EntryPayload, LogView, Placed, ResetTo};
-use duramen_model::{Disposition, Durability, RaftIndex, Term};
+use duramen_model::{Disposition, Durability, RaftIndex};
 use duramen_observe::{Mail, Wait};
 use duramen_raft::{
     GroupPolicy, HardState, LogStartAfterSnapshot, PartitionRaft, RaftEntryContent,
     RaftEntryToAppend, RaftError, RaftStepEffects, Role,
 };
-use duramen_supervision::{ActorEnv, ActorRef, ChildSpec, Receives};
+use duramen_supervision::{ActorEnv, ActorRef, ChildSpec, Hosted, HostedContext, Receives};
 use proposals::{ProposalBatch, ProposalOutcomes, ProposalQueue};
 use reads::PendingReadQueue;
 use replica::LastPublishedRaftRole;
+use rounds::ShardRounds;
 use slog::{debug, info, warn};
+use staged::StagedPayloads;
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,6 +94,15 @@ use writes::BufferedRaftStorageWrites;
 /// supervisor is one-for-all), because the Raft state machine must only run on storage that was recovered with it.
 pub fn spec() -> ChildSpec {
     super::log::spec().named("raft")
+}
+
+pub type RaftContext = HostedContext<RaftActor>;
+
+/// The way by which the actor will get its next [`Pump`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum QueuedPump {
+    Mailbox,
+    Round,
 }
 
 /// An entry that is persisted and waits to be committed.
@@ -112,9 +129,10 @@ pub struct RaftActor {
     raft: Option<PartitionRaft>,
     view: Option<Arc<LogView>>,
     tail: Rc<RefCell<RecentRaftEntryCache>>,
-    /// The payloads of entries that were passed to the Raft state machine, which handles only placeholders. Each
-    /// payload is rejoined with its entry when the state machine asks for that entry to be persisted.
-    staged_payloads: BTreeMap<(RaftIndex, Term), EntryPayload>,
+    rounds: Rc<RefCell<ShardRounds>>,
+    /// Set once the log is open.
+    round_writer: Option<RoundWriter>,
+    staged_payloads: StagedPayloads,
     proposals: ProposalQueue,
     persisted_entries: VecDeque<PersistedUncommittedEntry>,
     /// The state of idempotent producers.
@@ -156,7 +174,7 @@ pub struct RaftActor {
     /// The progress of followers, tracked only while the replica has or creates cold files.
     followers: FollowerProgressTracker,
     copies: copies::CopyTracker,
-    pump_queued: bool,
+    queued_pump: Option<QueuedPump>,
     is_linger_requested: bool,
     has_lingered: bool,
     commit_wait: CommitWait,
@@ -164,15 +182,24 @@ pub struct RaftActor {
 
 impl RaftActor {
     /// Creates the actor. It accepts proposals while it waits for the log's recovered state.
-    pub fn new(env: ActorEnv<Self>, log: ActorRef<LogActor>, plan: Arc<RaftPlan>) -> Self {
+    pub fn new(
+        context: &mut RaftContext,
+        env: ActorEnv<Self>,
+        log: ActorRef<LogActor>,
+        plan: Arc<RaftPlan>,
+    ) -> Self {
         let published = &plan.published;
         // An earlier incarnation may have published that it is serving. This one is not serving yet.
         published.set_phase(Phase::Recovering { done_bytes: 0, total_bytes: 0 });
         published.raft_wait().set(Wait::Recovery, &**env.clock());
         env.recorder().waits_by(published.raft_wait());
         let tail = RecentRaftEntryCache::new(plan.options.tail_bytes_max, RaftIndex(0));
+        let rounds = Rc::clone(context.shared());
+        let outstanding = rounds.borrow().outstanding_token();
         Self {
-            proposals: ProposalQueue::new(&plan),
+            proposals: ProposalQueue::new(&plan, outstanding),
+            rounds,
+            round_writer: None,
             producer_expiry: ProducerExpiry::new(&plan.producer_memory),
             is_expiry_scheduled: false,
             env,
@@ -183,7 +210,7 @@ impl RaftActor {
             copies: copies::CopyTracker::default(),
             view: None,
             tail: Rc::new(RefCell::new(tail)),
-            staged_payloads: BTreeMap::new(),
+            staged_payloads: StagedPayloads::default(),
             persisted_entries: VecDeque::new(),
             sequences: ProducerSequenceTracker::default(),
             applied: RaftIndex(0),
@@ -205,19 +232,44 @@ impl RaftActor {
             policy: GroupPolicy::default(),
             target_confirmation: None,
             election_permit: None,
-            pump_queued: false,
+            queued_pump: None,
             is_linger_requested: false,
             has_lingered: false,
             commit_wait: CommitWait::default(),
         }
     }
 
-    /// Sends this actor a [`Pump`] message, unless one is already queued. It is handled once the mailbox is drained.
-    fn queue_pump(&mut self, context: &mut Context<Self>) {
-        if !self.pump_queued {
-            self.pump_queued = true;
-            self.env.notify(context, Pump);
+    /// Sends this actor a [`Pump`] message, unless one is already queued. It is handled when the shard's next round
+    /// starts if the log uses the journal, and otherwise once the mailbox is drained.
+    fn queue_pump(&mut self, context: &mut RaftContext) {
+        if self.queued_pump.is_some() {
+            return;
         }
+        let (count, bytes) = self.proposals.pending_load();
+        let Some(writer) = self.round_writer_for(bytes as u64) else {
+            self.queued_pump = Some(QueuedPump::Mailbox);
+            return context.notify(Pump);
+        };
+        // The end of the flush, or of the wait for a commit, leads here again.
+        if self.in_flight_append.is_some() || !self.has_due_proposals() {
+            return;
+        }
+        let mut rounds = self.rounds.borrow_mut();
+        rounds.join(context.hold(Pump), writer, self.plan.options.gather);
+        rounds.count_proposals(count, bytes);
+        let wait = if rounds.is_busy() { Wait::Flush } else { Wait::Gather };
+        self.plan.published.raft_wait().set(wait, &**self.env.clock());
+        self.queued_pump = Some(QueuedPump::Round);
+    }
+
+    /// Returns the access to the shard's rounds, if one of them is likely to take an append of this size.
+    fn round_writer_for(&self, bytes: u64) -> Option<&RoundWriter> {
+        self.round_writer.as_ref().filter(|_| bytes < self.plan.published.round_bytes_max())
+    }
+
+    /// Returns whether this replica has last published itself as the leader.
+    fn is_published_leader(&self) -> bool {
+        self.published_role.role == Some(Role::Leader)
     }
 
     /// Returns what the actor is waiting for before it can build the next Raft entry.
@@ -225,6 +277,7 @@ impl RaftActor {
         match () {
             () if self.raft.is_none() && self.disk_full_reason.is_none() => Wait::Recovery,
             () if self.in_flight_append.is_some() => Wait::Flush,
+            () if self.queued_pump == Some(QueuedPump::Round) => Wait::Flush,
             () if self.is_linger_requested => Wait::Gather,
             () => Wait::Work,
         }
@@ -262,7 +315,7 @@ impl RaftActor {
         if self.waits_for_index() {
             return Ok(());
         }
-        // Waiting for more proposals saves no disk sync if the journal already shares each sync among many partitions.
+        // A replica that uses the journal has waited with its shard's round.
         match self.proposals.decide(self.has_lingered || self.plan.published.shares_syncs()) {
             FlushDecision::Wait => {
                 if !self.is_linger_requested {
@@ -287,7 +340,8 @@ impl RaftActor {
         let Some(raft) = &mut self.raft else { return Ok(()) };
         let term = raft.term();
         let index = raft.propose(handle)?;
-        self.staged_payloads.insert((index, term), payload);
+        self.staged_payloads.clear();
+        self.staged_payloads.push(index, term, payload);
         self.proposals.add_in_flight(index, requesters);
         self.commit_wait.proposed(index, self.env.clock().monotonic());
         self.drive();
@@ -302,7 +356,9 @@ impl RaftActor {
         while let Some(effects) = self.raft.as_mut().and_then(PartitionRaft::step) {
             self.apply_effects(effects);
         }
-        if let Some(dropped) = self.raft.as_mut().map(PartitionRaft::take_dropped) {
+        if let Some(dropped) = self.raft.as_mut().map(PartitionRaft::take_dropped)
+            && dropped > 0
+        {
             self.plan.metrics.raft_dropped.add(dropped);
         }
         // Any payload that is still staged belongs to an entry that the state machine did not accept.
@@ -322,8 +378,9 @@ impl RaftActor {
             committed,
             messages,
             reads,
-            ..
+            membership_changed,
         } = effects;
+        self.published_role.are_members_current &= !membership_changed;
         let install = install.map(|start| self.reset_log(start));
         if let Some(first) = entries.first() {
             self.forget_from(first.index);
@@ -374,12 +431,12 @@ impl RaftActor {
             RaftEntryContent::Internal(bytes) => EntryPayload::Internal(bytes),
             RaftEntryContent::Data(_) => self
                 .staged_payloads
-                .remove(&(index, term))
+                .take(index, term)
                 .expect("a payload stays staged until the next Raft step returns its entry"),
         };
         // A leader's entries already count as in flight, through their proposals.
         let memory = self.plan.published.entry_memory();
-        let (pool, unwritten) = if self.plan.published.leads().is_some() {
+        let (pool, unwritten) = if self.is_published_leader() {
             (&self.plan.cache_memory, None)
         } else {
             (&memory.pool, Some(&memory.unwritten))
@@ -418,8 +475,14 @@ impl RaftActor {
             self.report_state(ReplicaStateEvent::WritingHardState(state));
         }
         let traces = self.proposals.spans();
-        let hard_state = hard_state.map(|state| *state);
-        self.send_to_log(Append { number, hard_state, install, entries, traces });
+        let append = Append { number, hard_state, install, entries, traces };
+        match self.round_writer_for(append.load().bytes).filter(|_| append.is_plain()) {
+            Some(writer) => {
+                self.plan.published.raft_wait().set(Wait::Flush, &**self.env.clock());
+                self.rounds.borrow_mut().append(writer, append, || self.env.clock().monotonic());
+            }
+            None => self.send_to_log(append),
+        }
     }
 
     /// Publishes all entries up to `index` and then acknowledges them, so that every acknowledged record can be read.
@@ -452,7 +515,9 @@ impl RaftActor {
     }
 
     fn record_outcomes(&self, outcomes: ProposalOutcomes) {
-        self.env.recorder().answered(self.env.clock().monotonic(), outcomes);
+        if !outcomes.is_empty() {
+            self.env.recorder().answered(self.env.clock().monotonic(), outcomes);
+        }
     }
 
     /// Handles a completed append.
@@ -557,7 +622,7 @@ impl RaftActor {
         }
     }
 
-    fn finish_handling(&mut self, result: Result<(), RaftError>, context: &mut Context<Self>) {
+    fn finish_handling(&mut self, result: Result<(), RaftError>, context: &mut RaftContext) {
         self.update_ticking(context);
         self.announce_commits();
         if let Err(error) = result {
@@ -577,6 +642,9 @@ impl Drop for RaftActor {
     /// Records the requests that will never get a response.
     fn drop(&mut self) {
         self.record_outcomes(self.proposals.outstanding_receipts());
+        if !self.env.is_abandoned() {
+            self.plan.published.raft_wait().set(Wait::Work, &**self.env.clock());
+        }
         let RaftPlan { live, group, me, .. } = &*self.plan;
         // Do not withdraw the leadership of a later term. If this actor's thread hung, the actor may be dropped long
         // after its replacement has become the leader.
@@ -586,8 +654,13 @@ impl Drop for RaftActor {
     }
 }
 
+impl Hosted for RaftActor {
+    type Mail = RaftMail;
+    type Shared = ShardRounds;
+}
+
 impl Actor for RaftActor {
-    type Context = Context<Self>;
+    type Context = RaftContext;
 
     fn started(&mut self, context: &mut Self::Context) {
         self.send_to_log(Attach { to: self.env.addr(context) });

@@ -87,11 +87,12 @@ impl RaftActor {
         } else {
             BatchLimits::STORED
         };
+        self.staged_payloads.clear();
         for entry in &message.entries {
             let PeerPayload::Data(groups) = &entry.payload else { continue };
             let checked = groups.iter().map(|g| batch::receive(g.clone(), &limits));
             let groups = checked.collect::<Result<Vec<_>, _>>().map_err(|e| e.to_string())?;
-            self.staged_payloads.insert((entry.index, entry.term), EntryPayload::Data(groups));
+            self.staged_payloads.push(entry.index, entry.term, EntryPayload::Data(groups));
         }
         Ok(())
     }

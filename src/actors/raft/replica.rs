@@ -18,6 +18,8 @@ pub(super) struct LastPublishedRaftRole {
     pub term: Term,
     leader: Option<ReplicaId>,
     pub members: Arc<Membership>,
+    /// Whether `members` is known to equal the state machine's, which spares each message the comparison.
+    pub are_members_current: bool,
     /// Whether this replica leads, and a crash could still undo `members`.
     has_unsaved_members: bool,
 }
@@ -73,9 +75,11 @@ impl RaftActor {
         if leader.is_some() {
             self.election_permit = None;
         }
+        self.published_role.are_members_current = self.published_role.are_members_current
+            || *self.published_role.members == *raft.membership();
         let is_same = self.published_role.role == Some(role)
             && (self.published_role.term, self.published_role.leader) == (term, leader)
-            && *self.published_role.members == *raft.membership();
+            && self.published_role.are_members_current;
         let has_unsaved_members = (!is_same || self.published_role.has_unsaved_members)
             && role == Role::Leader
             && !raft.are_members_saved(self.hard_state.as_ref())
@@ -87,12 +91,12 @@ impl RaftActor {
             }
             return;
         }
-        let members = if *self.published_role.members == *raft.membership() {
+        let members = if self.published_role.are_members_current {
             Arc::clone(&self.published_role.members)
         } else {
             Arc::new(raft.membership().clone())
         };
-        let was_leader = self.published_role.role == Some(Role::Leader);
+        let was_leader = self.is_published_leader();
         if role == Role::Leader && !was_leader {
             self.policy.transfers.cancel_hand_back();
         }
@@ -118,6 +122,7 @@ impl RaftActor {
             term,
             leader,
             members: Arc::clone(&members),
+            are_members_current: true,
             has_unsaved_members,
         };
         let group = self.plan.group;

@@ -1,10 +1,10 @@
 //! The behaviour of a replica that has lost entries which it had acknowledged.
 
+use super::RaftContext;
 use super::{RaftActor, RollbackProved};
 use crate::partition::rollback::ROLLED_BACK_REASON;
-use actix::{ActorContext, Context};
+use actix::ActorContext;
 use duramen_model::{Disposition, Durability, PeerMessage};
-use duramen_supervision::receives;
 use slog::{error, warn};
 
 impl RaftActor {
@@ -30,15 +30,13 @@ impl RaftActor {
     }
 
     /// Quarantines the replica if its node was rolled back. The log is recovered first, so that it stays readable.
-    pub(super) fn stop_if_rolled_back(&self, context: &mut Context<Self>) {
+    pub(super) fn stop_if_rolled_back(&self, context: &mut RaftContext) {
         if self.plan.rollback.is_set() && self.raft.is_some() {
             self.env.fail(ROLLED_BACK_REASON, Disposition::Quarantine);
             context.stop();
         }
     }
 }
-
-receives!(RaftActor: RollbackProved);
 
 impl actix::Handler<RollbackProved> for RaftActor {
     type Result = ();

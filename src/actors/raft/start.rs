@@ -62,6 +62,7 @@ impl RaftActor {
             raft.campaign_at_next_tick();
         }
         self.raft = Some(raft);
+        self.published_role.are_members_current = false;
         self.report_event(RaftEvent::Started { commit });
         self.drive();
         Ok(())

@@ -3,9 +3,6 @@
 use super::RaftActor;
 use super::messages::{IndexChanged, ProposeIf};
 use duramen_hooks::injected::{InjectedBug, is_injected};
-use duramen_supervision::receives;
-
-receives!(RaftActor: ProposeIf, IndexChanged);
 
 impl RaftActor {
     /// Returns whether conditional writes must wait for earlier entries to be committed and added to the key index.
@@ -47,8 +44,9 @@ impl actix::Handler<ProposeIf> for RaftActor {
     type Result = ();
 
     fn handle(&mut self, message: ProposeIf, context: &mut Self::Context) {
+        let bytes = message.propose.bytes;
         self.proposals.enqueue_conditional(message);
-        self.on_proposal_queued(context);
+        self.on_proposal_queued(bytes, context);
     }
 }
 

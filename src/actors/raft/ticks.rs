@@ -1,7 +1,8 @@
 //! Drives a replica's Raft ticks. An idle group *quiesces*: its replicas stop ticking until something wakes them.
 
+use super::RaftContext;
 use super::{RaftActor, RaftOptions, RaftPlan};
-use actix::prelude::*;
+use actix::SpawnHandle;
 use duramen_api::conditions::NodeImpairment;
 use duramen_model::{PeerMessage, RaftIndex, Term};
 use duramen_raft::{PartitionRaft, PolicyEffect, Role};
@@ -27,7 +28,7 @@ pub(super) struct TickTimer {
 impl RaftActor {
     /// Starts or stops the tick timer. No ticks are needed while the group is quiesced, or while its leader is the only
     /// member and no other is to be added.
-    pub(super) fn update_ticking(&mut self, context: &mut Context<Self>) {
+    pub(super) fn update_ticking(&mut self, context: &mut RaftContext) {
         let leads = self.raft.as_ref().is_some_and(|raft| raft.role() == Role::Leader);
         // Reads from before the group shrank to one member are retried only by ticks.
         let is_idle_alone = self.is_alone() && leads && self.reads.is_empty();
@@ -58,7 +59,7 @@ impl RaftActor {
     }
 
     /// Restarts the timer. It keeps its phase, or all followers of a lost node would ask for election permits at once.
-    fn set_stride(&mut self, stride: usize, context: &mut Context<Self>) {
+    fn set_stride(&mut self, stride: usize, context: &mut RaftContext) {
         let now = Instant::now();
         let tick = self.plan.options.tick;
         if let Some(last) = &mut self.last_tick_at {
@@ -73,7 +74,7 @@ impl RaftActor {
         }
     }
 
-    fn tick(&mut self, context: &mut Context<Self>) {
+    fn tick(&mut self, context: &mut RaftContext) {
         let Some(TickTimer { stride, .. }) = self.tick_timer else { return };
         let now = Instant::now();
         let RaftOptions { tick, election_ticks, .. } = self.plan.options;
@@ -97,9 +98,7 @@ impl RaftActor {
         self.run_policy(|policy, view| policy.broken_links.resign_if_stuck(view));
         self.drive();
         self.announce_commits();
-        if self.ticks.is_multiple_of(RECONCILE_TICKS)
-            && self.published_role.role == Some(Role::Leader)
-        {
+        if self.ticks.is_multiple_of(RECONCILE_TICKS) && self.is_published_leader() {
             self.publish_progress();
         }
         let has_work = self.has_pending_io() || !self.proposals.is_idle();

@@ -1,6 +1,7 @@
 //! The raft actor's handling of transactions. The actor publishes the open and aborted transactions for readers, prunes
 //! and saves the producer table, and accepts transaction markers even when the disk is full.
 
+use super::RaftContext;
 use super::{AppendRejection, ListProducers, RaftActor};
 use actix::prelude::*;
 use duramen_api::partition::ProduceError;
@@ -37,7 +38,7 @@ impl RaftActor {
 
     /// Restarts the actor after a snapshot install has failed. The log may or may not have been reset, and only
     /// recovery can tell which producer table matches it.
-    pub(super) fn restart_for_table(&self, refusal: &AppendRejection, context: &mut Context<Self>) {
+    pub(super) fn restart_for_table(&self, refusal: &AppendRejection, context: &mut RaftContext) {
         let reason = format!("the leader's snapshot was not stored: {}", refusal.reason);
         self.env.fail(reason, Disposition::RebuildActor);
         context.stop();
@@ -104,7 +105,7 @@ impl RaftActor {
     /// Handles the pending proposals while the disk is full. Records are rejected, but a leader still stores
     /// transaction markers, using the disk's reserve. Otherwise an open transaction would block retention, and the
     /// disk would stay full.
-    pub(super) fn propose_while_full(&mut self, full: &ProduceError, context: &mut Context<Self>) {
+    pub(super) fn propose_while_full(&mut self, full: &ProduceError, context: &mut RaftContext) {
         let responses = self.proposals.reject_pending_records(full);
         self.record_outcomes(responses);
         if self.proposals.is_empty() {

@@ -49,7 +49,11 @@ impl BufferedRaftStorageWrites {
         if let Some(first) = entries.first() {
             self.entries.retain(|entry| entry.index < first.index);
         }
-        self.entries.extend(entries);
+        if self.entries.is_empty() {
+            self.entries = entries;
+        } else {
+            self.entries.extend(entries);
+        }
     }
 
     /// Returns how far a log that ends at `last` still matches the state machine, which already has the buffered entries.

@@ -227,7 +227,7 @@ fn sample(
     now: Duration,
 ) -> ReplicaCounterSample {
     let replica = handle.published().replica();
-    let (wait, since) = handle.published().flush_wait().get();
+    let (wait, since) = handle.published().write_wait();
     let (flushes, flush_time) = metrics.flush_totals();
     let followers = replica.progress.iter().filter(|one| one.replica != me && !one.is_learner);
     ReplicaCounterSample {

@@ -8,7 +8,7 @@ use super::{Journal, JournalFiles, LogKey};
 use crate::control::{InjectedLogBug, is_injected};
 use crate::disk::Disk;
 use crate::tail::TailMemory;
-use crate::{Entry, Log, LogError, Priority, Recovered, Synced, stable};
+use crate::{Appended, Entry, Log, LogError, Priority, Recovered, Synced, stable};
 use duramen_hooks::coverage_point;
 use duramen_model::{RaftIndex, Term};
 use std::path::Path;
@@ -271,7 +271,7 @@ impl Log {
             // These entries were already acknowledged, so they must not be rejected. Let them use the disk reserve, and
             // lift the frame size limit, which may have been lowered since they were written.
             let frame_bytes_max = std::mem::replace(&mut self.options.frame_bytes_max, u64::MAX);
-            let appended = self.append_as(Priority::Freeing, &entries);
+            let appended = self.with_priority(Priority::Freeing, |log| log.append_again(&entries));
             self.options.frame_bytes_max = frame_bytes_max;
             appended.map_err(|error| self.lost_before_replay(error))?;
             for entry in &entries {
@@ -282,6 +282,14 @@ impl Log {
         }
         coverage_point!("journal.replayed-before-sync", !missing.is_empty());
         self.sync().map(drop)
+    }
+
+    /// Appends entries of a lost tail. The space that was allocated for them is not claimed again, so this works on a
+    /// full disk.
+    fn append_again(&mut self, entries: &[Entry]) -> Result<Appended, LogError> {
+        let bytes = self.check_entries(entries)?;
+        let end = self.active.segment.extent().bytes + bytes;
+        self.append_to_files(entries, bytes.min(end.saturating_sub(self.active.zeroed_bytes)))
     }
 
     /// Converts a replay error into `Corrupt` if the journal's entries do not follow the log's last entry, because the

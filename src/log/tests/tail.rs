@@ -180,3 +180,34 @@ fn deleting_the_journal_is_noticed_unless_it_was_closed() {
         assert_eq!(check().is_ok(), is_closed);
     }
 }
+
+#[test]
+fn an_append_that_must_not_block_either_makes_no_disk_call_or_changes_nothing() {
+    let mut log = JournaledLog::new(&MemoryPool::default());
+    let kinds =
+        [DiskCall::Write, DiskCall::Sync, DiskCall::SetLen, DiskCall::Allocate, DiskCall::Map];
+    let disk_calls = |disk: &SimDisk| kinds.map(|call| disk.calls(call));
+    let mut chance = Chance::new(1);
+    let mut taken = 0;
+    for _ in 0..2_000 {
+        let index = log.log.last_index();
+        let bytes = 1 + chance.below(600) as usize;
+        let value = value(index.0 + 1, bytes);
+        let entries = [data(index.0 + 1, 1, std::slice::from_ref(&value))];
+        let calls = disk_calls(&log.disk);
+        let appended = log.log.try_append_to_tail(&entries);
+        assert_eq!(disk_calls(&log.disk), calls);
+        if let Some(appended) = appended {
+            appended.unwrap();
+            assert!(log.log.stage(&entries));
+            log.journal.sync();
+            log.values.push(value);
+            taken += 1;
+        } else {
+            assert_eq!(log.log.last_index(), index);
+            log.append(bytes).unwrap();
+        }
+    }
+    assert!((1_800..2_000).contains(&taken), "{taken}");
+    log.kill().assert_whole();
+}

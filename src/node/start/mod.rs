@@ -307,7 +307,7 @@ impl NodeStartupDeps {
         let compactor = Compactor::spawn(&root);
         let peers = Arc::new(Peers::with_memory(memory.peers.clone()));
         let partition_context = SharedReplicaDeps {
-            single_node: Arc::new(PeerEvidence::at_startup(&settings.data_dir, &peers)),
+            single_node: Arc::new(PeerEvidence::new(is_single_node, &peers)),
             settings: Arc::clone(&settings),
             presence: PresenceBoard::default(),
             uploads: Arc::new(RestoreStagingArea::new(

@@ -180,15 +180,15 @@ impl KafkaFieldWriter {
     }
 
     pub fn i16(&mut self, value: i16) {
-        self.last.put_i16(value);
+        self.last.extend_from_slice(&value.to_be_bytes());
     }
 
     pub fn i32(&mut self, value: i32) {
-        self.last.put_i32(value);
+        self.last.extend_from_slice(&value.to_be_bytes());
     }
 
     pub fn i64(&mut self, value: i64) {
-        self.last.put_i64(value);
+        self.last.extend_from_slice(&value.to_be_bytes());
     }
 
     pub fn bytes(&mut self, bytes: &[u8]) {
@@ -197,10 +197,10 @@ impl KafkaFieldWriter {
 
     fn varint(&mut self, mut value: u32) {
         while value >= 0x80 {
-            self.last.put_u8(value as u8 | 0x80);
+            self.last.extend_from_slice(&[value as u8 | 0x80]);
             value >>= 7;
         }
-        self.last.put_u8(value as u8);
+        self.last.extend_from_slice(&[value as u8]);
     }
 
     /// Writes the length prefix of an array or of a bytes field. `None` means null.
@@ -246,7 +246,7 @@ impl KafkaFieldWriter {
     /// Ends a struct that has no tagged fields.
     pub fn end_struct(&mut self) {
         if self.is_flexible {
-            self.last.put_u8(0);
+            self.last.extend_from_slice(&[0]);
         }
     }
 
@@ -259,6 +259,14 @@ impl KafkaFieldWriter {
             self.varint(number);
         }
         self.bytes(&field);
+    }
+
+    /// Returns the message in one buffer. Large bytes fields are copied for that.
+    pub fn into_buffer(self) -> BytesMut {
+        if self.parts.is_empty() {
+            return self.last;
+        }
+        BytesMut::from(&self.finish().concat()[..])
     }
 
     /// Returns the message as a list of buffers.

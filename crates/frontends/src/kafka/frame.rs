@@ -71,6 +71,8 @@ pub struct RequestFrameReader<S> {
     /// Whether the next frame is a raw SASL token, which has no header and a much lower size limit than a request.
     pub expects_raw_token: bool,
     buffer: BytesMut,
+    /// The room that a read should have, so that a request like the last one needs no second read.
+    read_bytes_min: usize,
     limiter: RequestMemoryAndTimeLimiter,
     memory: RequestMemoryLimiter,
     pending_reservation: Option<ReservationFuture>,
@@ -102,6 +104,7 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
             is_unauthenticated: false,
             expects_raw_token: false,
             buffer,
+            read_bytes_min: READ_BYTES / 2,
             limiter,
             memory,
             pending_reservation: reserving,
@@ -191,7 +194,10 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
         let arrived = self.buffer.len();
         let missing = wanted - arrived;
         if wanted <= UNRESERVED_BYTES_MAX {
-            self.buffer.reserve(missing.max(READ_BYTES / 2));
+            // Earlier requests still use the buffer, so each `reserve` allocates another. Small ones can share it.
+            if self.buffer.capacity() - arrived < missing.max(self.read_bytes_min) {
+                self.buffer.reserve(missing.max(READ_BYTES / 2));
+            }
             return UNRESERVED_BYTES_MAX;
         }
         let step = if self.reservation.is_some() {
@@ -301,6 +307,7 @@ impl<S: AsyncRead + Unpin> RequestFrameReader<S> {
             self.was_slow = self.is_slow();
         }
         self.arriving_since = None;
+        self.read_bytes_min = (2 * wanted).min(READ_BYTES / 2);
         let mut frame = self.buffer.split_to(wanted).freeze();
         if wanted > UNRESERVED_BYTES_MAX || wanted > READ_BYTES && self.buffer.is_empty() {
             // Copy the remainder, because it would otherwise keep the large request's allocation alive.
@@ -384,13 +391,25 @@ impl Default for ResponseFrame {
 impl ResponseFrame {
     /// Frames the response to `request`. `has_tags` selects the newer header format, which has tagged fields.
     pub fn new(request: &KafkaRequest, has_tags: bool, message: Vec<Bytes>) -> Self {
+        Self::finish(Self::begin(request, has_tags), message)
+    }
+
+    /// Returns a writer with the header of the response to `request`. A message without records can follow in the same
+    /// buffer, if it has tagged fields exactly when its header does.
+    pub fn begin(request: &KafkaRequest, has_tags: bool) -> KafkaFieldWriter {
         let mut head = KafkaFieldWriter::new(has_tags);
-        let bytes: usize = message.iter().map(Bytes::len).sum();
-        head.i32((bytes + 4 + usize::from(has_tags)) as i32);
+        head.i32(0); // the length
         head.i32(request.correlation_id);
         head.end_struct();
-        let parts = head.finish().into_iter().chain(message).collect();
-        Self { parts, outcome: Outcome::Ok }
+        head
+    }
+
+    /// Frames what was written since [`ResponseFrame::begin`], followed by `rest`.
+    pub fn finish(head: KafkaFieldWriter, rest: Vec<Bytes>) -> Self {
+        let mut head = head.into_buffer();
+        let bytes = head.len() - PREFIX_BYTES + rest.iter().map(Bytes::len).sum::<usize>();
+        head[..PREFIX_BYTES].copy_from_slice(&(bytes as i32).to_be_bytes());
+        Self { parts: std::iter::once(head.freeze()).chain(rest).collect(), outcome: Outcome::Ok }
     }
 
     /// Frames a raw SASL token, which has a length but no header.

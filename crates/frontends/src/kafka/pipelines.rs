@@ -12,8 +12,8 @@
 use super::batch_rejection::BatchRejection;
 use super::errors::Code;
 use parking_lot::{Mutex, MutexGuard};
-use std::collections::HashMap;
-use std::hash::BuildHasher;
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -36,7 +36,8 @@ pub struct InFlightBatchTracker(Arc<Mutex<InFlightBatchesByProducer>>);
 #[derive(Debug, Default)]
 struct InFlightBatchesByProducer {
     /// The state of each pair of producer and partition that has an in-flight or rejected batch.
-    pipelines: HashMap<PipelineKey, ProducerInFlightBatches>,
+    pipelines: BTreeMap<PipelineKey, ProducerInFlightBatches>,
+    topic_hasher: RandomState,
     has_overflowed: bool,
 }
 
@@ -88,7 +89,7 @@ impl InFlightBatchTracker {
     ) -> Option<InFlightIdempotentBatch> {
         let (producer, number) = producer_of(batch)?;
         let mut table = self.lock();
-        let InFlightBatchesByProducer { pipelines, has_overflowed, .. } = &mut *table;
+        let InFlightBatchesByProducer { pipelines, has_overflowed, topic_hasher } = &mut *table;
         if pipelines.len() >= PIPELINES_MAX && !*has_overflowed {
             pipelines.retain(|_, known| known.in_flight > 0 || known.batch_to_retry(now).is_some());
             *has_overflowed = pipelines.len() >= PIPELINES_MAX * 3 / 4;
@@ -96,7 +97,7 @@ impl InFlightBatchTracker {
         if *has_overflowed {
             return None;
         }
-        let key = (pipelines.hasher().hash_one(topic), index, producer);
+        let key = (topic_hasher.hash_one(topic), index, producer);
         let pipeline = pipelines.entry(key).or_default();
         if pipeline.rejected.is_some() && partition_recovery() > pipeline.recovery {
             // A lost leader may have acknowledged the retry, and a recovered partition knows no producers.

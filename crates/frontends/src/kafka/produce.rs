@@ -9,7 +9,7 @@ use super::batch_rejection::BatchRejection;
 use super::brokers::BrokerAddressResolver;
 use super::errors::{Code, OK, denial_error_code, topic_error_code};
 use super::faults::{FaultableRequestKind, InjectedFaultEffects};
-use super::fields::{FatalRequestError, KafkaFieldWriter};
+use super::fields::FatalRequestError;
 use super::frame::{KafkaRequest, ResponseFrame};
 use super::memory::UNRESERVED_BYTES_MAX;
 use super::pipelines::InFlightIdempotentBatch;
@@ -514,7 +514,7 @@ async fn build_response(
     until: Instant,
     throttle_ms: i32,
 ) -> Result<Option<ResponseFrame>, FatalRequestError> {
-    let mut writer = KafkaFieldWriter::new(is_flexible);
+    let mut writer = ResponseFrame::begin(&request, is_flexible);
     let mut outcome = Outcome::Ok;
     let mut deadline = pin!(sleep_until(until));
     let mut redirects = LeaderRedirects::default();
@@ -577,5 +577,5 @@ async fn build_response(
     } else {
         writer.end_struct()
     }
-    Ok(Some(ResponseFrame::new(&request, is_flexible, writer.finish()).with_outcome(outcome)))
+    Ok(Some(ResponseFrame::finish(writer, Vec::new()).with_outcome(outcome)))
 }

@@ -39,6 +39,7 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::oneshot;
@@ -265,7 +266,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> KafkaConnection<S> {
     }
 
     async fn serve_until(&mut self, drain: GracefulShutdownSignal) -> Result<(), FrameError> {
-        let mut drained = std::pin::pin!(drain.begun());
+        let mut drain = drain.poller();
+        let mut drained =
+            poll_fn(|cx| if drain.poll_begun(cx) { Poll::Ready(()) } else { Poll::Pending });
         let outstanding_max = self.session.app.limits.outstanding_max;
         let mut window = RequestWindow::new();
         loop {
@@ -469,7 +472,17 @@ async fn write(
     time: Duration,
 ) -> io::Result<()> {
     let written = async {
-        stream.write_all_buf(&mut response).await?;
+        while response.has_remaining() {
+            // A vectored write passes through the kernel's file layer, which a single buffer can skip.
+            if response.chunk().len() < response.remaining() {
+                stream.write_all_buf(&mut response).await?;
+            } else {
+                match stream.write(response.chunk()).await? {
+                    0 => return Err(io::ErrorKind::WriteZero.into()),
+                    bytes => response.advance(bytes),
+                }
+            }
+        }
         // Flush, because the TLS layer may still buffer the last bytes.
         stream.flush().await
     };

@@ -264,8 +264,8 @@ settings! {
         /// bandwidth, because such data is written once instead of twice, but needs more I/O operations.
         journal_bypass_bytes: ByteSize = kib(256), in kib(4)..=kib(256);
         /// Controls group commit. The node briefly delays a small flush until the number of pending appends reaches
-        /// this fraction of the recent peak of concurrent appends, so that one flush covers more of them. 0 disables
-        /// the delay.
+        /// this fraction of the recent peak of concurrent appends, so that one flush covers more of them. Partitions
+        /// that share the journal and a shard thread count together. 0 disables the delay.
         gather_fraction: f64 = 0.9, in 0.0..=1.0;
         /// Maximum time that a flush waits for more requests (see log.gather_fraction). While several partitions are
         /// busy, a leader also gathers small requests until its previous write is replicated. 0 disables both waits.

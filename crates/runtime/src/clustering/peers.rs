@@ -106,9 +106,7 @@ pub struct PeerEvidence {
 }
 
 impl PeerEvidence {
-    /// Blocks on disk I/O.
-    pub fn at_startup(data_dir: &Path, peers: &Arc<Peers>) -> Self {
-        let started_alone = KnownMembers::of(data_dir).is_single_node();
+    pub fn new(started_alone: bool, peers: &Arc<Peers>) -> Self {
         Self { started_alone, peers: Arc::clone(peers) }
     }
 }

@@ -310,9 +310,10 @@ impl RunningReplica {
             metrics: Arc::clone(&metrics),
         });
         let its_log = log.clone();
-        let raft = supervisor.try_child(raft_spec(settings), thread, move |_, env| {
-            RaftActor::new(env, its_log.clone(), Arc::clone(&raft_plan))
-        })?;
+        let raft =
+            supervisor.try_hosted_child(raft_spec(settings), thread, move |context, env| {
+                RaftActor::new(context, env, its_log.clone(), Arc::clone(&raft_plan))
+            })?;
         let here = LocalReplica {
             replica: partition_plan.replica_id,
             raft: raft.clone(),

@@ -6,8 +6,9 @@ mod crash;
 mod decisions;
 mod nodes;
 
+use super::control::SupervisorToActorCommand;
 use super::exit::contain;
-use super::instance::{ActorInstanceHandle, StartableChildActor, SupervisorToActorCommand};
+use super::instance::{ActorInstanceHandle, StartableChildActor};
 use super::policy::{
     ChildId, ChildrenWithChangedState, ReportedChildState, RestartPolicyStateMachine,
     SupervisorDecision,

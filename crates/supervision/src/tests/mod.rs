@@ -3,6 +3,7 @@
 
 mod exits;
 mod hangs;
+mod hosted;
 mod outcomes;
 mod trees;
 

@@ -47,7 +47,7 @@ impl PartitionHandle {
                 Propose { body, bytes, answer: reply, permit: self.admit(bytes)?, position: None };
             self.send_proposal(ProposeIf {
                 propose,
-                precondition: KeyWritePrecondition { key, condition, unmet },
+                precondition: Box::new(KeyWritePrecondition { key, condition, unmet }),
             })?;
             match thread.receive(unmet_receiver).await {
                 None => return Ok(KeyWriteOutcome::Stored(pending.await?)),

@@ -14,6 +14,7 @@ use std::collections::HashSet;
 impl ProposalQueue {
     /// Queues a conditional write.
     pub fn enqueue_conditional(&mut self, ProposeIf { propose, precondition }: ProposeIf) {
+        let precondition = *precondition;
         let pending = self.pending_of(propose);
         self.conditional.push_back((pending, precondition));
     }
@@ -68,6 +69,6 @@ impl ProposalQueue {
 }
 
 fn is_stored(pending: &PendingProposal, sequences: &ProducerSequenceTracker) -> bool {
-    let verdict = pending.producer_batch().map(|batch| sequences.committed().check(&batch.facts));
+    let verdict = pending.producer_batch.map(|batch| sequences.committed().check(&batch.facts));
     matches!(verdict, Some(Verdict::Duplicate { .. }))
 }

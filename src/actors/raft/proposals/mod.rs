@@ -5,6 +5,7 @@ mod conditions;
 
 use super::RaftPlan;
 use super::messages::{KeyWritePrecondition, ProposalBody, ProposalPermit, Propose};
+use super::rounds::OutstandingToken;
 use super::traces::{AppendTraceSpan, ProposalTracer, QueuedProposalSpan};
 use crate::partition::ack_hold::AckHold;
 use crate::partition::gather::{FlushBatchingPolicy, FlushDecision};
@@ -21,6 +22,7 @@ use duramen_observe::metrics::LogMetrics;
 use duramen_observe::{Answer, Receipt, TraceContext};
 use duramen_raft::EntryPayloadPlaceholder;
 use std::collections::VecDeque;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +33,7 @@ struct PendingProposal {
     bytes: usize,
     /// The offset that the first record must get, if the proposer requires one.
     base_offset: Option<Offset>,
+    producer_batch: Option<ProducerBatch>,
     requester: WaitingProposer,
 }
 
@@ -40,7 +43,7 @@ struct WaitingProposer {
     reply: AckSender,
     receipt: Receipt,
     span: Option<QueuedProposalSpan>,
-    permit: ProposalPermit,
+    permit: (ProposalPermit, OutstandingToken),
     has_position: bool,
 }
 
@@ -77,18 +80,6 @@ impl PendingProposal {
         let message = format!("the log does not end at offset {}; nothing was stored", required.0);
         Some(ProduceError::NotLeader { message, leader: None })
     }
-
-    /// Returns the producer information if this is an idempotent batch or a transaction marker. Such a proposal always
-    /// consists of a single batch.
-    fn producer_batch(&self) -> Option<ProducerBatch> {
-        match &self.body {
-            ProposalBody::Records(_) | ProposalBody::Copied(_) => None,
-            ProposalBody::Batches(whole)
-            | ProposalBody::Resumed(whole)
-            | ProposalBody::Transactional(whole, _)
-            | ProposalBody::Marker(whole) => whole.producer_batches().next(),
-        }
-    }
 }
 
 /// A proposal that has been batched into a Raft entry, and is waiting for that entry to commit.
@@ -105,7 +96,7 @@ pub(crate) struct InFlightProposal {
     producer_batch: Option<ProducerBatch>,
     /// Whether the proposer requires a term and an offset, as a service does.
     has_position: bool,
-    _permit: ProposalPermit,
+    _permit: (ProposalPermit, OutstandingToken),
 }
 
 /// The proposals that have been combined to form the next Raft entry.
@@ -139,12 +130,13 @@ pub(crate) struct ProposalQueue {
     in_flight: VecDeque<InFlightEntry>,
     /// Idempotent batches that were rejected, but whose responses have not been sent yet.
     out_of_sequence: Vec<(AckSender, ProduceError)>,
+    outstanding: OutstandingToken,
     metrics: Arc<LogMetrics>,
     pub tracer: ProposalTracer,
 }
 
 impl ProposalQueue {
-    pub fn new(plan: &Arc<RaftPlan>) -> Self {
+    pub fn new(plan: &Arc<RaftPlan>, outstanding: OutstandingToken) -> Self {
         let options = &plan.options;
         Self {
             plan: Arc::clone(plan),
@@ -155,6 +147,7 @@ impl ProposalQueue {
             pending_bytes: 0,
             in_flight: VecDeque::new(),
             out_of_sequence: Vec::new(),
+            outstanding,
             metrics: Arc::clone(&plan.metrics),
             tracer: ProposalTracer::new(Arc::clone(&plan.instruments.tracer)),
         }
@@ -175,11 +168,17 @@ impl ProposalQueue {
             reply: answer,
             receipt,
             span,
-            permit,
+            permit: (permit, Rc::clone(&self.outstanding)),
             has_position: position.is_some(),
         };
         let base_offset = position.map(|position| position.base_offset);
-        PendingProposal { body, bytes, base_offset, requester }
+        PendingProposal {
+            producer_batch: body.producer_batch(),
+            body,
+            bytes,
+            base_offset,
+            requester,
+        }
     }
 
     /// Returns whether no proposals are queued. Proposals that are already in a Raft entry do not count.
@@ -189,7 +188,7 @@ impl ProposalQueue {
 
     /// Whether the next proposal is from an idempotent producer.
     pub fn is_next_idempotent(&self) -> bool {
-        self.pending.front().is_some_and(|next| next.producer_batch().is_some())
+        self.pending.front().is_some_and(|next| next.producer_batch.is_some())
     }
 
     /// Whether no proposal awaits a response.
@@ -218,8 +217,13 @@ impl ProposalQueue {
     /// Decides whether to build an entry from the pending proposals now, or to wait for more.
     pub fn decide(&mut self, has_lingered: bool) -> FlushDecision {
         let unacknowledged = self.in_flight.iter().map(|entry| entry.requesters.len()).sum();
-        let waiting = self.pending.len() + self.conditional.len();
-        self.batching.decide(waiting, self.pending_bytes, unacknowledged, has_lingered)
+        let (waiting, bytes) = self.pending_load();
+        self.batching.decide(waiting, bytes, unacknowledged, has_lingered)
+    }
+
+    /// Returns the number and the total size of the queued proposals.
+    pub fn pending_load(&self) -> (usize, usize) {
+        (self.pending.len() + self.conditional.len(), self.pending_bytes)
     }
 
     /// Builds the next Raft entry from as many queued proposals as fit. Individual records of several producers are
@@ -237,7 +241,7 @@ impl ProposalQueue {
         let mut relative = 0u32;
         let limits = self.plan.entry_limits();
         while let Some(next) = self.pending.front() {
-            let producer_batch = next.producer_batch();
+            let producer_batch = next.producer_batch;
             let is_over = bytes > 0 && bytes + next.bytes > limits.entry_bytes_max;
             if is_over || producer_batch.is_some() && !sequences.is_complete() {
                 break;

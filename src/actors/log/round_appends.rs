@@ -1,0 +1,139 @@
+//! The appends that a shard's replicas hand to the journal together, in one message to the log pool.
+//!
+//! The round's thread adds each append to its log's tail in memory, syncs the journal, and reports to the raft actors.
+//! It never touches a log's files, so one slow log cannot hold up the round. An append that needs them, or that somebody
+//! watches, goes to its log actor instead.
+
+use super::Append;
+use super::plan::CounterIncrementGuard;
+use super::queue::LogJobQueue;
+use super::rounds::{LogAwaitingJournalSync, RoundMember};
+use super::timers::TimerRecipient;
+use duramen_observe::CurrentActorMessage;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Waker;
+use std::time::{Duration, Instant};
+
+/// A raft actor's access to the journal's rounds, for one incarnation of its log.
+#[derive(Debug, Clone)]
+pub struct RoundWriter(pub(super) Arc<LogJobQueue>);
+
+impl RoundWriter {
+    /// Tells the journal that this log is about to append, which may show that several logs are busy.
+    pub(crate) fn announce(&self) {
+        self.0.io_pool.rounds.note_new_append();
+    }
+
+    /// Wakes a task at `at`, more precisely than the async runtime's timers can.
+    pub(crate) fn wake_at(&self, at: Instant, waker: &Waker) {
+        self.0.io_pool.timers.set(at, TimerRecipient::Task(waker.clone()));
+    }
+}
+
+/// The appends for a shard's next round.
+#[derive(Debug, Default)]
+pub(crate) struct RoundAppends {
+    appends: Vec<RoundAppend>,
+    /// The monotonic time at which the first of them was added.
+    queued_at: Duration,
+}
+
+#[derive(Debug)]
+struct RoundAppend {
+    queue: Arc<LogJobQueue>,
+    append: Append,
+    /// The raft actor's message that has caused the append.
+    cause: CurrentActorMessage,
+    pending_guard: CounterIncrementGuard,
+}
+
+impl RoundAppends {
+    pub fn is_empty(&self) -> bool {
+        self.appends.is_empty()
+    }
+
+    pub fn push(&mut self, writer: &RoundWriter, append: Append, now: impl FnOnce() -> Duration) {
+        if self.appends.is_empty() {
+            self.queued_at = now();
+        }
+        writer.announce();
+        let queue = Arc::clone(&writer.0);
+        let pending_guard = queue.io_pool.rounds.count_append();
+        let cause = duramen_observe::current();
+        self.appends.push(RoundAppend { queue, append, cause, pending_guard });
+    }
+
+    /// Hands the appends to the log pool, if there are any. `waker` is woken when their round has ended.
+    pub fn submit(&mut self, waker: &Waker) -> Option<RoundInFlight> {
+        let pool = Arc::clone(&self.appends.first()?.queue.io_pool);
+        let next = Self { appends: Vec::with_capacity(self.appends.len()), ..Self::default() };
+        let has_ended = Arc::<AtomicBool>::default();
+        let end = RoundEndSignal { has_ended: Arc::clone(&has_ended), waker: waker.clone() };
+        pool.submit_to_round(RoundMember::Shard(std::mem::replace(self, next), end));
+        Some(RoundInFlight { has_ended })
+    }
+
+    /// Stages the appends in the journal, and adds their logs to `staged`. Runs on the round's thread.
+    pub(super) fn stage(self, is_worthwhile: bool, staged: &mut Vec<LogAwaitingJournalSync>) {
+        staged.reserve(self.appends.len());
+        for one in self.appends {
+            staged.extend(one.stage(is_worthwhile, self.queued_at));
+        }
+    }
+}
+
+impl RoundAppend {
+    fn stage(self, is_worthwhile: bool, queued_at: Duration) -> Option<LogAwaitingJournalSync> {
+        let Self { queue, append, cause, pending_guard } = self;
+        let mut staged = None;
+        let mut declined = None;
+        match is_worthwhile.then(|| queue.take_idle_log()).flatten() {
+            Some((mut log, thread_guard)) => Arc::clone(&log.worker).run(|| {
+                declined = log.try_append_in_memory(append, queued_at, pending_guard)?;
+                match declined {
+                    Some(_) => log.park(&queue),
+                    None => {
+                        let queue = Arc::clone(&queue);
+                        staged = Some(LogAwaitingJournalSync { log, queue, thread_guard });
+                    }
+                }
+                Ok(())
+            }),
+            None => {
+                drop(pending_guard);
+                declined = Some(append);
+            }
+        }
+        if let Some(append) = declined {
+            let _scope = duramen_observe::enter(cause);
+            queue.actor.complete(append);
+        }
+        staged
+    }
+}
+
+/// A shard's view of the round that it has submitted.
+#[derive(Debug)]
+pub(crate) struct RoundInFlight {
+    has_ended: Arc<AtomicBool>,
+}
+
+impl RoundInFlight {
+    pub fn has_ended(&self) -> bool {
+        self.has_ended.load(Ordering::Acquire)
+    }
+}
+
+/// Tells a shard that its round has ended, when dropped.
+pub(super) struct RoundEndSignal {
+    has_ended: Arc<AtomicBool>,
+    waker: Waker,
+}
+
+impl Drop for RoundEndSignal {
+    fn drop(&mut self) {
+        self.has_ended.store(true, Ordering::Release);
+        self.waker.wake_by_ref();
+    }
+}
