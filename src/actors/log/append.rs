@@ -126,7 +126,7 @@ impl OpenLogWithJobState {
         };
         let appended = appended?;
         let Append { number, entries, traces, .. } = job;
-        // The flush includes the wait for the previous round, as it does for an append that is staged at once.
+        // The flush includes any wait for the previous round, as it does for an append that is staged at once.
         let measurement = FlushMeasurement::begin(queued_at, &entries, traces, queued_at);
         let append = PendingAppend { number, measurement, pending_guard: Some(pending_guard) };
         // If the journal declines the entries, another thread syncs the segment once the round has ended.

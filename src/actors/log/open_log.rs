@@ -213,7 +213,10 @@ impl OpenLogWithJobState {
             log.share_space(Arc::clone(space));
         }
         let replayed = match plan.io_pool.journal().zip(plan.shared.journal_key) {
-            Some((journal, key)) => log.join(journal, key, &mut recovered)?,
+            Some((journal, key)) => {
+                plan.published.set_journal_wait(&plan.io_pool.rounds.wait);
+                log.join(journal, key, &mut recovered)?
+            }
             None => 0,
         };
         log.reconfigure(&config.running_options(), config.early_roll_bytes)?;

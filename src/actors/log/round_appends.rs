@@ -35,14 +35,13 @@ impl RoundWriter {
 #[derive(Debug, Default)]
 pub(crate) struct RoundAppends {
     appends: Vec<RoundAppend>,
-    /// The monotonic time at which the first of them was added.
-    queued_at: Duration,
 }
 
 #[derive(Debug)]
 struct RoundAppend {
     queue: Arc<LogJobQueue>,
     append: Append,
+    queued_at: Duration,
     /// The raft actor's message that has caused the append.
     cause: CurrentActorMessage,
     pending_guard: CounterIncrementGuard,
@@ -53,21 +52,18 @@ impl RoundAppends {
         self.appends.is_empty()
     }
 
-    pub fn push(&mut self, writer: &RoundWriter, append: Append, now: impl FnOnce() -> Duration) {
-        if self.appends.is_empty() {
-            self.queued_at = now();
-        }
+    pub fn push(&mut self, writer: &RoundWriter, append: Append, queued_at: Duration) {
         writer.announce();
         let queue = Arc::clone(&writer.0);
         let pending_guard = queue.io_pool.rounds.count_append();
         let cause = duramen_observe::current();
-        self.appends.push(RoundAppend { queue, append, cause, pending_guard });
+        self.appends.push(RoundAppend { queue, append, queued_at, cause, pending_guard });
     }
 
     /// Hands the appends to the log pool, if there are any. `waker` is woken when their round has ended.
     pub fn submit(&mut self, waker: &Waker) -> Option<RoundInFlight> {
         let pool = Arc::clone(&self.appends.first()?.queue.io_pool);
-        let next = Self { appends: Vec::with_capacity(self.appends.len()), ..Self::default() };
+        let next = Self { appends: Vec::with_capacity(self.appends.len()) };
         let has_ended = Arc::<AtomicBool>::default();
         let end = RoundEndSignal { has_ended: Arc::clone(&has_ended), waker: waker.clone() };
         pool.submit_to_round(RoundMember::Shard(std::mem::replace(self, next), end));
@@ -78,14 +74,14 @@ impl RoundAppends {
     pub(super) fn stage(self, is_worthwhile: bool, staged: &mut Vec<LogAwaitingJournalSync>) {
         staged.reserve(self.appends.len());
         for one in self.appends {
-            staged.extend(one.stage(is_worthwhile, self.queued_at));
+            staged.extend(one.stage(is_worthwhile));
         }
     }
 }
 
 impl RoundAppend {
-    fn stage(self, is_worthwhile: bool, queued_at: Duration) -> Option<LogAwaitingJournalSync> {
-        let Self { queue, append, cause, pending_guard } = self;
+    fn stage(self, is_worthwhile: bool) -> Option<LogAwaitingJournalSync> {
+        let Self { queue, append, queued_at, cause, pending_guard } = self;
         let mut staged = None;
         let mut declined = None;
         match is_worthwhile.then(|| queue.take_idle_log()).flatten() {

@@ -11,7 +11,7 @@ use crate::journal::{JournalActor, RoundPanicked, SyncsDue};
 use arc_swap::ArcSwapOption;
 use duramen_log::TAIL_APPEND_BYTES_MAX;
 use duramen_log::journal::Journal;
-use duramen_observe::{MailLoad, Recorder, Stamp};
+use duramen_observe::{MailLoad, Recorder, Stamp, Wait, WaitCell};
 use duramen_supervision::{ExitReason, InstanceAddr};
 use slog::error;
 use std::sync::Arc;
@@ -33,6 +33,8 @@ pub(crate) struct JournalHost {
 pub(super) struct JournalGroupCommitter {
     pub journal: Option<Arc<Journal>>,
     pub host: ArcSwapOption<JournalHost>,
+    /// Says whether a round is being synced, and since when.
+    pub wait: Arc<WaitCell>,
     /// The size from which an append syncs its own segment, because a copy in the journal would cost more than that.
     bypass_bytes: u64,
     /// The number of queued or running appends, across all logs, that could use the journal.
@@ -112,7 +114,7 @@ impl JournalGroupCommitter {
 
     /// Writes the staged appends of `logs` to the journal, and makes them durable with one sync. Blocks on the disk.
     pub fn sync(&self, logs: &[LogAwaitingJournalSync], background: &Background) {
-        let Some(journal) = self.journal.as_ref().filter(|_| !logs.is_empty()) else { return };
+        let (Some(journal), Some(first)) = (&self.journal, logs.first()) else { return };
         let host = self.host.load_full();
         let bytes = logs.iter().map(|waiting| waiting.log.staged_bytes()).sum();
         let load = MailLoad { items: logs.len() as u32, bytes };
@@ -123,7 +125,11 @@ impl JournalGroupCommitter {
         });
         let started_at = timers::now();
         let files = journal.files_begun();
-        let due = match duramen_supervision::contain(|| journal.sync()) {
+        let clock = &*first.log.plan.clock;
+        self.wait.set(Wait::Sync, clock);
+        let synced = duramen_supervision::contain(|| journal.sync());
+        self.wait.set(Wait::Work, clock);
+        let due = match synced {
             Ok(due) => due,
             // The sync round panicked, so no append counts as durable. Each log falls back to syncing its own segment.
             Err(exit) => return self.report_panic(exit, logs),

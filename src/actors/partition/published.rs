@@ -115,6 +115,7 @@ pub struct Published {
     source_end: AtomicU64,
     flush_wait: Arc<WaitCell>,
     raft_wait: Arc<WaitCell>,
+    journal_wait: OnceLock<Arc<WaitCell>>,
     readers: Arc<Readers>,
     /// Signals that the log has become readable, or that the phase, role, term, leader, members or `deleted_before`
     /// have changed. Appends do not signal it.
@@ -155,6 +156,7 @@ impl Default for Published {
             source_end: AtomicU64::new(0),
             flush_wait: Arc::default(),
             raft_wait: Arc::default(),
+            journal_wait: OnceLock::new(),
             readers: Arc::default(),
             state_changes: Notify::new(),
             history: PublishedHistory::default(),
@@ -303,14 +305,20 @@ impl Published {
         self.round_bytes_max.store(bytes, Ordering::Relaxed);
     }
 
+    /// Sets the cell in which the log pool records the journal's syncs.
+    pub(crate) fn set_journal_wait(&self, cell: &Arc<WaitCell>) {
+        self.journal_wait.get_or_init(|| Arc::clone(cell));
+    }
+
     /// Returns what the partition's writes wait for, and since when. A log is still idle while its append waits for the
-    /// shard's previous round, which counts as a wait for that round's sync.
+    /// sync of an earlier round.
     pub fn write_wait(&self) -> (Wait, Duration) {
-        match (self.flush_wait.get(), self.raft_wait.get()) {
-            ((Wait::Work, idle_since), (Wait::Flush, since)) if self.round_bytes_max() > 0 => {
-                (Wait::Sync, since.max(idle_since))
+        let journal_wait = self.journal_wait.get().map(|cell| cell.get());
+        match (self.flush_wait.get(), self.raft_wait.get(), journal_wait) {
+            ((Wait::Work, _), (Wait::Flush, queued_at), Some((Wait::Sync, since))) => {
+                (Wait::Sync, since.max(queued_at))
             }
-            (wait, _) => wait,
+            (wait, ..) => wait,
         }
     }
 

@@ -315,7 +315,7 @@ impl RaftActor {
         if self.waits_for_index() {
             return Ok(());
         }
-        // A replica that uses the journal has waited with its shard's round.
+        // The journal shares each sync among many partitions, so only a shard's round waits for more proposals.
         match self.proposals.decide(self.has_lingered || self.plan.published.shares_syncs()) {
             FlushDecision::Wait => {
                 if !self.is_linger_requested {
@@ -479,7 +479,7 @@ impl RaftActor {
         match self.round_writer_for(append.load().bytes).filter(|_| append.is_plain()) {
             Some(writer) => {
                 self.plan.published.raft_wait().set(Wait::Flush, &**self.env.clock());
-                self.rounds.borrow_mut().append(writer, append, || self.env.clock().monotonic());
+                self.rounds.borrow_mut().append(writer, append, self.env.clock().monotonic());
             }
             None => self.send_to_log(append),
         }
@@ -642,9 +642,6 @@ impl Drop for RaftActor {
     /// Records the requests that will never get a response.
     fn drop(&mut self) {
         self.record_outcomes(self.proposals.outstanding_receipts());
-        if !self.env.is_abandoned() {
-            self.plan.published.raft_wait().set(Wait::Work, &**self.env.clock());
-        }
         let RaftPlan { live, group, me, .. } = &*self.plan;
         // Do not withdraw the leadership of a later term. If this actor's thread hung, the actor may be dropped long
         // after its replacement has become the leader.

@@ -72,12 +72,7 @@ impl ShardRounds {
         self.demand.pending_bytes += bytes;
     }
 
-    pub(super) fn append(
-        &mut self,
-        writer: &RoundWriter,
-        append: Append,
-        now: impl FnOnce() -> Duration,
-    ) {
+    pub(super) fn append(&mut self, writer: &RoundWriter, append: Append, now: Duration) {
         self.appends.push(writer, append, now);
         self.wake();
     }

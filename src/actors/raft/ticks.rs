@@ -209,7 +209,7 @@ impl RaftActor {
 }
 
 /// Returns whether this tick only makes up for a missed one, and should be skipped. After a pause of this thread, all
-/// missed ticks fire at once, before the waiting messages are handled. If those ticks counted, the replica would
+/// missed ticks fire at once, before the peers' frames are read. If those ticks counted, the replica would
 /// wrongly conclude that its peers had been silent.
 fn is_catch_up_tick(last: Option<Instant>, now: Instant, tick: Duration) -> bool {
     last.is_some_and(|last| now.duration_since(last) < tick / 2)

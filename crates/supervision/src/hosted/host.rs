@@ -51,11 +51,9 @@ impl<A: Hosted> Host<A> {
         })
     }
 
-    /// Handles the waiting messages from another task than the host's own.
+    /// Does the host's work from another task than its own.
     pub fn catch_up(&self) {
-        if let Some(waker) = self.waker.get()
-            && !(self.batch.borrow().is_empty() && self.inbox.is_empty())
-        {
+        if let Some(waker) = self.waker.get() {
             self.run(waker);
         }
     }
@@ -70,9 +68,7 @@ impl<A: Hosted> Host<A> {
 
     fn handle_batches(&self, waker: &Waker) {
         let batch = &mut *self.batch.borrow_mut();
-        if batch.is_empty() {
-            self.inbox.take(batch, waker);
-        }
+        self.inbox.take(batch, waker);
         let mut handled = 0;
         while handled < MESSAGES_PER_RUN_ENOUGH {
             handled += batch.len();

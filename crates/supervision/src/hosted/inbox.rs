@@ -74,14 +74,14 @@ impl<A: Hosted> InboxSender<A> for Inbox<A> {
 }
 
 impl<A: Hosted> Inbox<A> {
-    pub fn is_empty(&self) -> bool {
-        self.0.lock().messages.is_empty()
-    }
-
-    /// Moves all messages into the empty `batch`. If there are none, the next one wakes `waker`.
+    /// Moves all messages to the end of `batch`. If that stays empty, the next one wakes `waker`.
     pub fn take(&self, batch: &mut VecDeque<HeldMessage<A>>, waker: &Waker) {
         let mut state = self.0.lock();
-        std::mem::swap(&mut state.messages, batch);
+        if batch.is_empty() {
+            std::mem::swap(&mut state.messages, batch);
+        } else {
+            batch.append(&mut state.messages);
+        }
         state.waker = batch.is_empty().then(|| waker.clone());
     }
 

@@ -1,8 +1,8 @@
 //! Actors that exist by the thousand, and handle few messages each. Waking a task for each message would cost more than
 //! most handlers. So all instances of one type on a thread share one queue and one task, their *host*.
 //!
-//! Each instance remains a child of the tree, with its own restart policy, limits and recorder. Its own task runs only
-//! its timers, its futures and the tree's commands. A panic in a handler ends that instance alone.
+//! Each instance remains a child of the tree, with its own restart policy, limits and recorder. Its own task runs its
+//! timers, its futures and the tree's commands, each time after the queue. A panic in a handler ends that instance alone.
 
 mod context;
 mod host;
