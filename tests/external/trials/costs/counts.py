@@ -44,11 +44,11 @@ WAITING = "-producers 64 -partitions 64"
 STEADY = "-shape steady -size 1024 -producers 4 -partitions 100 -rate 2000"
 TRANSACTIONS = "-shape transactions -producers 16 -partitions 12"
 LOADS = [
-    CountedLoad("1 producer", 1, "-producers 1", Counts(44, 66, 5.5, 13)),
-    CountedLoad("64 producers, 64 partitions", 1, WAITING, Counts(40, 45, 4.5, 3.5)),
-    CountedLoad("steady, 100 partitions", 1, STEADY, Counts(40, 50, 4.6, 4.7)),
-    CountedLoad("64 producers, 64 partitions, 3 nodes", 3, WAITING, Counts(115, 115, 15.5, 8)),
-    CountedLoad("transactions, 3 nodes", 3, TRANSACTIONS, Counts(1700, 1400, 170, 108)),
+    CountedLoad("1 producer", 1, "-producers 1", Counts(31, 65, 5.5, 13)),
+    CountedLoad("64 producers, 64 partitions", 1, WAITING, Counts(24, 35, 2.9, 3.5)),
+    CountedLoad("steady, 100 partitions", 1, STEADY, Counts(33, 45, 3.8, 4.7)),
+    CountedLoad("64 producers, 64 partitions, 3 nodes", 3, WAITING, Counts(74, 88, 9.8, 7.7)),
+    CountedLoad("transactions, 3 nodes", 3, TRANSACTIONS, Counts(1330, 1100, 110, 108)),
 ]
 
 
