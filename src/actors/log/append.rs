@@ -140,7 +140,7 @@ impl OpenLogWithJobState {
     }
 
     /// Returns whether neither the log actor nor anybody who watches it needs to see the next plain append.
-    fn may_skip_actor(&mut self) -> bool {
+    pub(super) fn may_skip_actor(&mut self) -> bool {
         let is_ordinary = self.config.durability == Durability::Fsync
             && !self.has_loss_marker
             && self.plan.is_newest(&self.config)

@@ -7,6 +7,7 @@ use super::background::Background;
 use super::background_queue::{BackgroundQueue, BackgroundTask};
 use super::opening::LogOpeningTask;
 use super::queue::LogJobQueue;
+use super::round_appends::{RoundAppends, RoundEndSignal};
 use super::rounds::{JournalGroupCommitter, JournalHost, LogAwaitingJournalSync, RoundMember};
 use super::scheduler::{
     IoPoolScheduler, IoTaskOrJournalSync, IoTaskPriority, LINGER, PoolThreadActionAfterWakeup,
@@ -45,6 +46,8 @@ pub(super) enum IoTask {
         queue: Arc<LogJobQueue>,
         priority: IoTaskPriority,
     },
+    /// Execute a shard's appends, and add their logs to the journal's next round.
+    Stage(RoundAppends, RoundEndSignal),
     /// Run the tasks in the [`BackgroundQueue`] until it is empty.
     Background,
 }
@@ -55,6 +58,7 @@ impl IoTask {
             Self::Open(opening) if opening.is_urgent() => IoTaskPriority::Controller,
             Self::Run { queue, .. } if queue.is_urgent => IoTaskPriority::Controller,
             Self::Run { priority, .. } => *priority,
+            Self::Stage(..) => IoTaskPriority::Awaited,
             Self::Open(_) | Self::Background => IoTaskPriority::Other,
         }
     }
@@ -156,15 +160,6 @@ impl IoPool {
         self.act(state, action)
     }
 
-    /// Adds a shard's appends to the journal's next round, and finds a thread for that round.
-    pub(super) fn submit_to_round(self: &Arc<Self>, member: RoundMember) {
-        let now = timers::now();
-        let mut state = self.state.lock();
-        let action = state.submit_to_round(member, now);
-        // The error is ignored, because a failure to spawn a thread sets an alarm.
-        let _ = self.act(state, action);
-    }
-
     /// Queues work that runs beside a log's jobs. Only a thread of the pool calls this.
     pub fn submit_background(self: &Arc<Self>, task: BackgroundTask, is_urgent: bool) {
         let needs_thread = self.background_queue.lock().push(task, is_urgent);
@@ -234,6 +229,11 @@ impl IoPool {
                 IoTaskOrJournalSync::Task(IoTask::Run { queue, priority }) => {
                     queue.run(priority, &mut slot)
                 }
+                IoTaskOrJournalSync::Task(IoTask::Stage(appends, end_signal)) => {
+                    let logs = appends.stage(self.rounds.is_worthwhile());
+                    let mut state = self.state.lock();
+                    state.join_round(RoundMember::Shard(logs, end_signal), timers::now);
+                }
                 IoTaskOrJournalSync::Task(IoTask::Background) => {
                     slot.may_block();
                     for task in std::iter::from_fn(|| self.background_queue.lock().pop()) {
@@ -241,7 +241,7 @@ impl IoPool {
                     }
                 }
                 IoTaskOrJournalSync::Round(members) => {
-                    let (logs, end_signals) = self.rounds.stage(members);
+                    let (logs, end_signals) = RoundMember::split(members);
                     self.rounds.sync(&logs, &self.background);
                     self.state.lock().round_ended();
                     logs.into_iter().for_each(LogAwaitingJournalSync::finish);

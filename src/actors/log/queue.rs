@@ -22,7 +22,6 @@ use std::time::{Duration, Instant};
 #[derive(Debug)]
 pub(super) struct LogJobSender {
     queue: Arc<LogJobQueue>,
-    mailbox: Arc<MailboxLengthCounter>,
     /// Whether the log's appends are eligible for the node's journal, in which several logs share one disk sync.
     may_share_syncs: bool,
 }
@@ -31,6 +30,7 @@ pub(super) struct LogJobQueue {
     state: Mutex<LogJobQueueState>,
     pub io_pool: Arc<IoPool>,
     pub actor: InstanceAddr<LogActor>,
+    mailbox: Arc<MailboxLengthCounter>,
     /// Whether the thread pool runs this log's jobs before those of other logs.
     pub is_urgent: bool,
 }
@@ -81,9 +81,10 @@ pub(super) fn channel(
 ) -> (LogJobSender, Arc<LogJobQueue>) {
     let io_pool = Arc::clone(&plan.io_pool);
     let is_urgent = plan.is_urgent;
-    let queue = Arc::new(LogJobQueue { state: Mutex::default(), io_pool, actor, is_urgent });
     let mailbox = MailboxLengthCounter::for_new_incarnation(recorder);
-    let mut jobs = LogJobSender { queue: Arc::clone(&queue), mailbox, may_share_syncs: false };
+    let queue =
+        Arc::new(LogJobQueue { state: Mutex::default(), io_pool, actor, mailbox, is_urgent });
+    let mut jobs = LogJobSender { queue: Arc::clone(&queue), may_share_syncs: false };
     jobs.set_durability(plan, durability);
     (jobs, queue)
 }
@@ -115,6 +116,16 @@ impl LogJobQueue {
             None if state.is_closed => JobQueuePollResult::Close,
             None => JobQueuePollResult::Nothing,
         }
+    }
+
+    /// Queues a job. `is_counted` says whether it is an append that could use the journal.
+    pub fn push(self: &Arc<Self>, job: LogJob, is_counted: bool) -> std::io::Result<()> {
+        let pending_guard = is_counted.then(|| self.io_pool.rounds.count_append());
+        let queued = QueuedLogJob::new(job, &self.mailbox, pending_guard);
+        let mut state = self.state.lock();
+        // A failed log never executes this job. That is harmless, because the failure also stops the log actor.
+        state.jobs.push_back(queued);
+        self.schedule(state, false)
     }
 
     /// Takes the log out of the queue for the calling thread, unless it has other work or another thread has it.
@@ -216,12 +227,7 @@ impl LogJobSender {
 
     pub fn send(&self, job: LogJob) {
         let is_counted = self.may_share_syncs && job.has_records();
-        let pending_guard = is_counted.then(|| self.queue.io_pool.rounds.count_append());
-        let queued = QueuedLogJob::new(job, &self.mailbox, pending_guard);
-        let mut state = self.queue.state.lock();
-        // A failed log never executes this job. That is harmless, because the failure also stops the log actor.
-        state.jobs.push_back(queued);
-        self.queue.schedule(state, false).unwrap_or_else(|error| {
+        self.queue.push(job, is_counted).unwrap_or_else(|error| {
             // The panic crashes the actor, which restarts with backoff. By then a thread may be available.
             panic!("cannot start a thread for the log: {error}");
         })

@@ -1,13 +1,15 @@
 //! The appends that a shard's replicas hand to the journal together, in one message to the log pool.
 //!
-//! The round's thread adds each append to its log's tail in memory, syncs the journal, and reports to the raft actors.
-//! It never touches a log's files, so one slow log cannot hold up the round. An append that needs them, or that somebody
-//! watches, goes to its log actor instead.
+//! One thread adds each append to its log's tail in memory. It never touches a log's files, so one slow log cannot hold
+//! up the round. An append that needs them becomes a job of its log, which the pool runs before it syncs the journal.
+//! An append that somebody watches goes to its log actor instead.
 
 use super::Append;
+use super::jobs::LogJob;
 use super::plan::CounterIncrementGuard;
+use super::pool::IoTask;
 use super::queue::LogJobQueue;
-use super::rounds::{LogAwaitingJournalSync, RoundMember};
+use super::rounds::LogAwaitingJournalSync;
 use super::timers::TimerRecipient;
 use duramen_observe::CurrentActorMessage;
 use std::sync::Arc;
@@ -66,16 +68,16 @@ impl RoundAppends {
         let next = Self { appends: Vec::with_capacity(self.appends.len()) };
         let has_ended = Arc::<AtomicBool>::default();
         let end = RoundEndSignal { has_ended: Arc::clone(&has_ended), waker: waker.clone() };
-        pool.submit_to_round(RoundMember::Shard(std::mem::replace(self, next), end));
+        // The error is ignored, because the pool itself retries spawning a thread.
+        let _ = pool.submit(IoTask::Stage(std::mem::replace(self, next), end));
         Some(RoundInFlight { has_ended })
     }
 
-    /// Stages the appends in the journal, and adds their logs to `staged`. Runs on the round's thread.
-    pub(super) fn stage(self, is_worthwhile: bool, staged: &mut Vec<LogAwaitingJournalSync>) {
-        staged.reserve(self.appends.len());
-        for one in self.appends {
-            staged.extend(one.stage(is_worthwhile));
-        }
+    /// Stages the appends in the journal, and returns the logs that have taken theirs. Runs on a thread of the pool.
+    pub(super) fn stage(self, is_worthwhile: bool) -> Vec<LogAwaitingJournalSync> {
+        let mut staged = Vec::with_capacity(self.appends.len());
+        staged.extend(self.appends.into_iter().filter_map(|one| one.stage(is_worthwhile)));
+        staged
     }
 }
 
@@ -84,15 +86,17 @@ impl RoundAppend {
         let Self { queue, append, queued_at, cause, pending_guard } = self;
         let mut staged = None;
         let mut declined = None;
+        let mut needs_actor = !is_worthwhile;
         match is_worthwhile.then(|| queue.take_idle_log()).flatten() {
             Some((mut log, thread_guard)) => Arc::clone(&log.worker).run(|| {
                 declined = log.try_append_in_memory(append, queued_at, pending_guard)?;
-                match declined {
-                    Some(_) => log.park(&queue),
-                    None => {
-                        let queue = Arc::clone(&queue);
-                        staged = Some(LogAwaitingJournalSync { log, queue, thread_guard });
-                    }
+                if declined.is_some() {
+                    // The append may close a segment, which can make an upload due.
+                    needs_actor = !log.may_skip_actor() || log.config.tier.is_some();
+                    log.park(&queue);
+                } else {
+                    let queue = Arc::clone(&queue);
+                    staged = Some(LogAwaitingJournalSync { log, queue, thread_guard });
                 }
                 Ok(())
             }),
@@ -103,7 +107,12 @@ impl RoundAppend {
         }
         if let Some(append) = declined {
             let _scope = duramen_observe::enter(cause);
-            queue.actor.complete(append);
+            if needs_actor || queue.is_closed() {
+                queue.actor.complete(append);
+            } else {
+                // Scheduling fails only if the pool has no thread at all, and this code runs on a pool thread.
+                let _ = queue.push(LogJob::Append(append), true);
+            }
         }
         staged
     }

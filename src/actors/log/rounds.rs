@@ -5,7 +5,7 @@ use super::background::{Background, Work};
 use super::open_log::OpenLogWithJobState;
 use super::plan::CounterIncrementGuard;
 use super::queue::LogJobQueue;
-use super::round_appends::{RoundAppends, RoundEndSignal};
+use super::round_appends::RoundEndSignal;
 use super::timers;
 use crate::journal::{JournalActor, RoundPanicked, SyncsDue};
 use arc_swap::ArcSwapOption;
@@ -93,25 +93,6 @@ impl JournalGroupCommitter {
         self.sticky_appends_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less).is_ok()
     }
 
-    /// Stages the shards' appends. Returns all logs that wait for the round, and the signals to drop after it.
-    pub fn stage(
-        &self,
-        members: Vec<RoundMember>,
-    ) -> (Vec<LogAwaitingJournalSync>, Vec<RoundEndSignal>) {
-        let mut logs = Vec::new();
-        let mut end_signals = Vec::new();
-        for member in members {
-            match member {
-                RoundMember::Staged(log) => logs.push(log),
-                RoundMember::Shard(appends, end_signal) => {
-                    appends.stage(self.is_worthwhile(), &mut logs);
-                    end_signals.push(end_signal);
-                }
-            }
-        }
-        (logs, end_signals)
-    }
-
     /// Writes the staged appends of `logs` to the journal, and makes them durable with one sync. Blocks on the disk.
     pub fn sync(&self, logs: &[LogAwaitingJournalSync], background: &Background) {
         let (Some(journal), Some(first)) = (&self.journal, logs.first()) else { return };
@@ -162,8 +143,26 @@ impl JournalGroupCommitter {
 pub(super) enum RoundMember {
     /// A log whose append a thread of the pool has executed as a job.
     Staged(LogAwaitingJournalSync),
-    /// Appends that the round itself executes.
-    Shard(RoundAppends, RoundEndSignal),
+    /// The logs with a shard's appends.
+    Shard(Vec<LogAwaitingJournalSync>, RoundEndSignal),
+}
+
+impl RoundMember {
+    /// Returns all logs that wait for a round, and the signals to drop after it.
+    pub fn split(members: Vec<Self>) -> (Vec<LogAwaitingJournalSync>, Vec<RoundEndSignal>) {
+        let mut logs = Vec::new();
+        let mut end_signals = Vec::new();
+        for member in members {
+            match member {
+                Self::Staged(log) => logs.push(log),
+                Self::Shard(of_shard, end_signal) => {
+                    logs.extend(of_shard);
+                    end_signals.push(end_signal);
+                }
+            }
+        }
+        (logs, end_signals)
+    }
 }
 
 /// A log whose append is waiting for the journal's next round, which syncs the appends of several logs together.

@@ -145,13 +145,6 @@ impl<T, L, W> IoPoolScheduler<T, L, W> {
         self.check();
     }
 
-    /// Like [`IoPoolScheduler::join_round`], for a caller that is not a thread of the pool.
-    pub fn submit_to_round(&mut self, log: L, now: Instant) -> WorkerWakeupAction<W> {
-        self.round_since.get_or_insert(now);
-        self.round.push(log);
-        self.dispatch(now)
-    }
-
     pub fn round_ended(&mut self) {
         self.is_round_running = false;
         self.check();

@@ -66,11 +66,7 @@ impl SimulatedIoPool {
 
     fn submit(&mut self, priority: IoTaskPriority, task: u32) {
         self.unfinished.insert(task);
-        let action = if self.rng.below(4) == 0 {
-            self.pool.submit_to_round(task, self.now)
-        } else {
-            self.pool.submit(priority, task, self.now)
-        };
+        let action = self.pool.submit(priority, task, self.now);
         self.act(action);
     }
 
