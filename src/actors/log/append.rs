@@ -139,7 +139,7 @@ impl OpenLogWithJobState {
         Ok(None)
     }
 
-    /// Returns whether neither the log actor nor anybody who watches it needs to see the next plain append.
+    /// Returns whether the next plain append needs neither the log actor nor a record in its message history.
     pub(super) fn may_skip_actor(&mut self) -> bool {
         let is_ordinary = self.config.durability == Durability::Fsync
             && !self.has_loss_marker

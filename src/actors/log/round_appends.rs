@@ -2,7 +2,7 @@
 //!
 //! One thread adds each append to its log's tail in memory. It never touches a log's files, so one slow log cannot hold
 //! up the round. An append that needs them becomes a job of its log, which the pool runs before it syncs the journal.
-//! An append that somebody watches goes to its log actor instead.
+//! If a tap, the message log or an injected fault names an idle log, its append goes to the log actor instead.
 
 use super::Append;
 use super::jobs::LogJob;

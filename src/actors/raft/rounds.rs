@@ -28,7 +28,7 @@ pub struct ShardRounds {
     gathering: Option<RoundGathering>,
     stage: RoundStage,
     appends: RoundAppends,
-    /// Set while the host has to be told of new work.
+    /// Wakes the host's task when a replica joins or appends. It is set only while no round is under way.
     waker: Option<Waker>,
 }
 

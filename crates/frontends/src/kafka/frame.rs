@@ -404,7 +404,7 @@ impl ResponseFrame {
         head
     }
 
-    /// Frames what was written since [`ResponseFrame::begin`], followed by `rest`.
+    /// Builds the response from the writer that [`ResponseFrame::begin`] returned, followed by the buffers in `rest`.
     pub fn finish(head: KafkaFieldWriter, rest: Vec<Bytes>) -> Self {
         let mut head = head.into_buffer();
         let bytes = head.len() - PREFIX_BYTES + rest.iter().map(Bytes::len).sum::<usize>();
