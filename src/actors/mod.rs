@@ -37,11 +37,3 @@ pub mod raft;
 pub mod replicator;
 pub mod task;
 pub mod tiering;
-
-/// Lets the other actors of this thread handle the messages that they already have, so that their output can be sent
-/// together. Unlike a timer, this adds almost no delay on an idle thread.
-async fn yield_to_ready_actors() {
-    tokio::task::yield_now().await;
-    // The event loop has now polled its sockets. The second turn handles what has arrived in the meantime.
-    tokio::task::yield_now().await;
-}

@@ -11,7 +11,7 @@ use super::background::PendingCheckpoint;
 use super::cancellable_write::CancellableWrite;
 use super::checkpoint::{DurableLogPosition, LogRecoveryCheckpoint};
 use super::disk::Disk;
-use super::entry::{Appended, Entry, EntryPayload, Placed, Recovered, Synced, Written};
+use super::entry::{Appended, Entry, Placed, Recovered, Synced, Written};
 use super::error::{LogError, is_full};
 use super::frame::{self, FrameEncoder};
 use super::health::LogHealth;
@@ -352,7 +352,7 @@ impl Log {
                 return Err(LogError::TermWentBack { index, last, found });
             }
             let (frame_bytes, records) = frame::measure(entry);
-            let is_data = matches!(entry.payload, EntryPayload::Data(_));
+            let is_data = entry.payload.is_data();
             if is_data && records == 0 {
                 return Err(LogError::EmptyEntry { index });
             }

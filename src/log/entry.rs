@@ -26,6 +26,11 @@ pub enum EntryPayload {
 }
 
 impl EntryPayload {
+    /// Returns whether the payload holds records, and not something of Raft's own.
+    pub fn is_data(&self) -> bool {
+        matches!(self, Self::Data(_))
+    }
+
     /// The size of the content, without framing.
     pub fn len_bytes(&self) -> u64 {
         match self {

@@ -357,7 +357,7 @@ impl FrameEncoder {
         let at = self.head.len();
         self.head.extend_from_slice(&(frame_bytes - 8).to_be_bytes());
         self.head.extend_from_slice(&[0; 4]);
-        let kind = if matches!(entry.payload, EntryPayload::Data(_)) { 1 } else { 2 };
+        let kind = if entry.payload.is_data() { 1 } else { 2 };
         self.head.extend_from_slice(&[kind, VERSION, 0, 0]);
         self.head.extend_from_slice(&entry.term.0.to_be_bytes());
         self.head.extend_from_slice(&entry.index.0.to_be_bytes());

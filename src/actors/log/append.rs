@@ -3,7 +3,7 @@
 
 use super::background::Work;
 use super::flush_metrics::FlushMeasurement;
-use super::jobs::WRITE_JOB;
+use super::jobs::{Report, WRITE_JOB};
 use super::open_log::OpenLogWithJobState;
 use super::plan::CounterIncrementGuard;
 use super::pool::PoolThreadHandle;
@@ -116,7 +116,7 @@ impl OpenLogWithJobState {
         queued_at: Duration,
         pending_guard: CounterIncrementGuard,
     ) -> Result<Option<Append>, LogWorkerFailure> {
-        if !self.may_skip_actor() || !self.plan.io_pool.rounds.takes(bytes_of(&job.entries)) {
+        if !self.plan.io_pool.rounds.takes(bytes_of(&job.entries)) {
             return Ok(Some(job));
         }
         let fence = self.fence.clone();
@@ -140,32 +140,35 @@ impl OpenLogWithJobState {
     }
 
     /// Returns whether the next plain append needs neither the log actor nor a record in its message history.
-    pub(super) fn may_skip_actor(&mut self) -> bool {
+    fn may_skip_actor(&mut self, watch_epoch: u64) -> bool {
         let is_ordinary = self.config.durability == Durability::Fsync
             && !self.has_loss_marker
             && self.plan.is_newest(&self.config)
             && !is_injected(InjectedBug::FollowerNotSynced);
-        is_ordinary && !self.is_watched()
+        is_ordinary && !self.is_watched(watch_epoch)
     }
 
     /// Returns whether a tap, the message log or an injected fault names this log's appends.
-    fn is_watched(&mut self) -> bool {
-        let epoch = Some(self.worker.recorder.watch_epoch());
-        if self.unwatched_in != epoch
+    fn is_watched(&mut self, epoch: u64) -> bool {
+        if self.unwatched_in != Some(epoch)
             && !self.worker.recorder.is_watched(WRITE_JOB)
             && !self.worker.env.recorder().is_watched(Append::NAME)
         {
-            self.unwatched_in = epoch;
+            self.unwatched_in = Some(epoch);
         }
-        self.unwatched_in != epoch
+        self.unwatched_in != Some(epoch)
     }
 
+    /// Counts an append, and decides whether the next one may join its shard's round.
     fn note_append(&mut self, append: &PendingAppend, appended: &Appended, is_staged: bool) {
         self.plan.published.set_shares_syncs(is_staged);
-        let may_join_rounds = is_staged && self.may_skip_actor();
-        let bytes_max =
-            if may_join_rounds { self.plan.io_pool.rounds.in_memory_bytes_max() } else { 0 };
-        self.plan.published.set_round_bytes_max(bytes_max);
+        let watch_epoch = self.worker.recorder.watch_epoch();
+        if is_staged && self.may_skip_actor(watch_epoch) {
+            let bytes_max = self.plan.io_pool.rounds.in_memory_bytes_max();
+            self.plan.published.allow_rounds(bytes_max, watch_epoch);
+        } else {
+            self.plan.published.leave_rounds();
+        }
         self.plan.metrics.appended_bytes.add(appended.bytes);
         self.plan.io_pool.appended_bytes.add(appended.bytes);
         if append.measurement.has_records() {
@@ -252,6 +255,9 @@ impl OpenLogWithJobState {
         let appended = self.append_entries(entries, wants_journal);
         if rolls || appended.is_err() {
             inspect_log(&self.log);
+        }
+        if rolls && self.config.tier.is_some() {
+            self.worker.reports.log.complete(Report::SegmentClosed);
         }
         appended.map(Some)
     }

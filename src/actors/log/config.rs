@@ -93,7 +93,7 @@ impl LogPlan {
     pub fn set_config(&self, config: LogConfig) {
         let has_passes = config.policy.is_compaction_enabled;
         self.config_cell().store(Arc::new(config));
-        self.published.set_round_bytes_max(0);
+        self.published.leave_rounds();
         self.published.history().set_compaction_enabled(has_passes);
     }
 

@@ -7,7 +7,7 @@ use super::{Append, LogConfig, SaveAndRetain, timers};
 use crate::raft::LogReady;
 use actix::Message;
 use duramen_history::{FollowerProgressTracker, LogHousekeepingOutcome, LogHousekeepingPlan};
-use duramen_log::{Entry, EntryPayload, SyncedPosition};
+use duramen_log::SyncedPosition;
 use duramen_model::{Disposition, RaftIndex};
 use duramen_observe::{
     Handled, Mail, MailLoad, MailboxDepthGuard, MailboxLengthCounter, Recorder, Stamp,
@@ -53,6 +53,8 @@ pub(crate) enum Report {
     Recovered(Box<LogReady>, Arc<HistoryTaskDeps>),
     /// A background sync of the segment has succeeded.
     SegmentSynced(SyncedPosition),
+    /// An append has closed a segment of a tiered log.
+    SegmentClosed,
     /// The checkpoint with which housekeeping begins has ended.
     CheckpointDone(FollowerProgressTracker),
     /// Housekeeping is done.
@@ -82,6 +84,7 @@ impl fmt::Debug for Report {
         match self {
             Self::Recovered(ready, _) => write!(f, "Recovered(next offset {})", ready.next_offset),
             Self::SegmentSynced(_) => f.write_str("SegmentSynced"),
+            Self::SegmentClosed => f.write_str("SegmentClosed"),
             Self::CheckpointDone(_) => f.write_str("CheckpointDone"),
             Self::RetentionDone(done, _) => done.fmt(f),
             Self::ColdFileWritten(_) => f.write_str("ColdFileWritten"),
@@ -112,8 +115,7 @@ impl LogJob {
 
     /// Whether the job appends records.
     pub fn has_records(&self) -> bool {
-        let is_data = |entry: &Entry| matches!(entry.payload, EntryPayload::Data(_));
-        matches!(self, Self::Append(append) if append.entries.iter().any(is_data))
+        matches!(self, Self::Append(it) if it.entries.iter().any(|entry| entry.payload.is_data()))
     }
 
     fn load(&self) -> MailLoad {

@@ -39,7 +39,7 @@ pub use plan::SingleNodeCheck;
 pub use plan::{LogPlan, SharedLogState};
 pub use pool::IoPool;
 pub use round_appends::RoundWriter;
-pub(crate) use round_appends::{RoundAppends, RoundInFlight};
+pub(crate) use round_appends::{RoundAppends, RoundInFlight, RoundTimer};
 pub(crate) use rounds::JournalHost;
 pub(crate) use timers::now as timer_now;
 
@@ -49,7 +49,7 @@ use arc_swap::ArcSwapOption;
 use duramen_history::{Event, FollowerProgressTracker};
 use duramen_log::cold::ColdList;
 use duramen_log::producers::ProducerTable;
-use duramen_log::{Entry, EntryPayload, ResetTo};
+use duramen_log::{Entry, ResetTo};
 use duramen_model::{Disposition, RaftIndex};
 use duramen_observe::{Mail, MailLoad, TraceContext};
 use duramen_raft::HardState;
@@ -287,11 +287,10 @@ mail_named!("TendWith", SaveAndRetain { producers });
 impl Append {
     /// Returns whether the append changes nothing but the end of the log, and has records.
     pub(crate) fn is_plain(&self) -> bool {
-        let is_data = |entry: &Entry| matches!(entry.payload, EntryPayload::Data(_));
         self.hard_state.is_none()
             && self.install.is_none()
             && !self.entries.is_empty()
-            && self.entries.iter().all(is_data)
+            && self.entries.iter().all(|entry| entry.payload.is_data())
     }
 }
 
@@ -407,6 +406,7 @@ impl Handler<Report> for LogActor {
                 self.is_syncing = false;
                 self.send(LogJob::FinishSync(synced));
             }
+            Report::SegmentClosed => self.check_tiering_soon(context),
             Report::CheckpointDone(followers) => {
                 // Plan only now, because a snapshot or a copy of cold files may have begun during the checkpoint.
                 self.adopt_config(context);

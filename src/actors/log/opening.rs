@@ -29,7 +29,7 @@ pub(super) fn start(
     let waits = plan.published.flush_wait();
     recorder.waits_by(waits);
     waits.set(Wait::Recovery, &*plan.clock);
-    let (sender, jobs) = queue::channel(&recorder, &plan, config.durability, reports.log.clone());
+    let (sender, jobs) = queue::channel(&recorder, &plan, config.durability);
     let io_pool = Arc::clone(&plan.io_pool);
     let thread_guard = plan.count_thread();
     let worker = LogWorker { plan, first_config: config, env: env.clone(), reports, recorder };

@@ -171,7 +171,8 @@ impl IoPool {
 
     /// Adds a log to the journal's next group commit (sync round). Only a thread of the pool calls this.
     pub(super) fn join_round(&self, log: LogAwaitingJournalSync) {
-        self.state.lock().join_round(RoundMember::Staged(log), timers::now);
+        let member = RoundMember { logs: vec![log], end_signal: None };
+        self.state.lock().join_round(member, timers::now);
     }
 
     /// Runs the pool's scheduler when the timer that it requested with [`WorkerWakeupAction::Alarm`] fires.
@@ -231,8 +232,8 @@ impl IoPool {
                 }
                 IoTaskOrJournalSync::Task(IoTask::Stage(appends, end_signal)) => {
                     let logs = appends.stage(self.rounds.is_worthwhile());
-                    let mut state = self.state.lock();
-                    state.join_round(RoundMember::Shard(logs, end_signal), timers::now);
+                    let member = RoundMember { logs, end_signal: Some(end_signal) };
+                    self.state.lock().join_round(member, timers::now);
                 }
                 IoTaskOrJournalSync::Task(IoTask::Background) => {
                     slot.may_block();
@@ -241,7 +242,12 @@ impl IoPool {
                     }
                 }
                 IoTaskOrJournalSync::Round(members) => {
-                    let (logs, end_signals) = RoundMember::split(members);
+                    let mut logs = Vec::new();
+                    let mut end_signals = Vec::new();
+                    for mut member in members {
+                        logs.append(&mut member.logs);
+                        end_signals.extend(member.end_signal);
+                    }
                     self.rounds.sync(&logs, &self.background);
                     self.state.lock().round_ended();
                     logs.into_iter().for_each(LogAwaitingJournalSync::finish);

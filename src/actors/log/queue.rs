@@ -1,7 +1,6 @@
 //! The job queue between a log actor and the I/O pool. While no thread works on the open log, the log is stored, or
 //! *parked*, in this queue.
 
-use super::LogActor;
 use super::jobs::{LogJob, QueuedLogJob};
 use super::open_log::OpenLogWithJobState;
 use super::plan::{CounterIncrementGuard, LogPlan};
@@ -10,7 +9,6 @@ use super::scheduler::IoTaskPriority;
 use super::timers::{self, TimerRecipient};
 use duramen_model::Durability;
 use duramen_observe::{MailboxLengthCounter, Recorder};
-use duramen_supervision::InstanceAddr;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::fmt;
@@ -29,7 +27,6 @@ pub(super) struct LogJobSender {
 pub(super) struct LogJobQueue {
     state: Mutex<LogJobQueueState>,
     pub io_pool: Arc<IoPool>,
-    pub actor: InstanceAddr<LogActor>,
     mailbox: Arc<MailboxLengthCounter>,
     /// Whether the thread pool runs this log's jobs before those of other logs.
     pub is_urgent: bool,
@@ -77,13 +74,11 @@ pub(super) fn channel(
     recorder: &Arc<Recorder>,
     plan: &LogPlan,
     durability: Durability,
-    actor: InstanceAddr<LogActor>,
 ) -> (LogJobSender, Arc<LogJobQueue>) {
     let io_pool = Arc::clone(&plan.io_pool);
     let is_urgent = plan.is_urgent;
     let mailbox = MailboxLengthCounter::for_new_incarnation(recorder);
-    let queue =
-        Arc::new(LogJobQueue { state: Mutex::default(), io_pool, actor, mailbox, is_urgent });
+    let queue = Arc::new(LogJobQueue { state: Mutex::default(), io_pool, mailbox, is_urgent });
     let mut jobs = LogJobSender { queue: Arc::clone(&queue), may_share_syncs: false };
     jobs.set_durability(plan, durability);
     (jobs, queue)

@@ -2,7 +2,6 @@
 //!
 //! One thread adds each append to its log's tail in memory. It never touches a log's files, so one slow log cannot hold
 //! up the round. An append that needs them becomes a job of its log, which the pool runs before it syncs the journal.
-//! If a tap, the message log or an injected fault names an idle log, its append goes to the log actor instead.
 
 use super::Append;
 use super::jobs::LogJob;
@@ -10,8 +9,9 @@ use super::plan::CounterIncrementGuard;
 use super::pool::IoTask;
 use super::queue::LogJobQueue;
 use super::rounds::LogAwaitingJournalSync;
-use super::timers::TimerRecipient;
+use super::timers::{SharedLogTimer, TimerRecipient};
 use duramen_observe::CurrentActorMessage;
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
@@ -27,9 +27,23 @@ impl RoundWriter {
         self.0.io_pool.rounds.note_new_append();
     }
 
-    /// Wakes a task at `at`, more precisely than the async runtime's timers can.
-    pub(crate) fn wake_at(&self, at: Instant, waker: &Waker) {
-        self.0.io_pool.timers.set(at, TimerRecipient::Task(waker.clone()));
+    pub(crate) fn timer(&self) -> RoundTimer {
+        RoundTimer(Arc::clone(&self.0.io_pool.timers))
+    }
+}
+
+/// A timer that is more precise than those of the async runtime.
+pub(crate) struct RoundTimer(Arc<SharedLogTimer>);
+
+impl RoundTimer {
+    pub fn wake_at(&self, at: Instant, waker: &Waker) {
+        self.0.set(at, TimerRecipient::Task(waker.clone()));
+    }
+}
+
+impl fmt::Debug for RoundTimer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("RoundTimer")
     }
 }
 
@@ -86,13 +100,10 @@ impl RoundAppend {
         let Self { queue, append, queued_at, cause, pending_guard } = self;
         let mut staged = None;
         let mut declined = None;
-        let mut needs_actor = !is_worthwhile;
         match is_worthwhile.then(|| queue.take_idle_log()).flatten() {
             Some((mut log, thread_guard)) => Arc::clone(&log.worker).run(|| {
                 declined = log.try_append_in_memory(append, queued_at, pending_guard)?;
                 if declined.is_some() {
-                    // The append may close a segment, which can make an upload due.
-                    needs_actor = !log.may_skip_actor() || log.config.tier.is_some();
                     log.park(&queue);
                 } else {
                     let queue = Arc::clone(&queue);
@@ -105,14 +116,10 @@ impl RoundAppend {
                 declined = Some(append);
             }
         }
-        if let Some(append) = declined {
+        if let Some(append) = declined.filter(|_| !queue.is_closed()) {
             let _scope = duramen_observe::enter(cause);
-            if needs_actor || queue.is_closed() {
-                queue.actor.complete(append);
-            } else {
-                // Scheduling fails only if the pool has no thread at all, and this code runs on a pool thread.
-                let _ = queue.push(LogJob::Append(append), true);
-            }
+            // Scheduling fails only if the pool has no thread at all, and this code runs on a pool thread.
+            let _ = queue.push(LogJob::Append(append), true);
         }
         staged
     }

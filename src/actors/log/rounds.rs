@@ -139,30 +139,11 @@ impl JournalGroupCommitter {
     }
 }
 
-/// Something that waits for the journal's next round.
-pub(super) enum RoundMember {
-    /// A log whose append a thread of the pool has executed as a job.
-    Staged(LogAwaitingJournalSync),
-    /// The logs with a shard's appends.
-    Shard(Vec<LogAwaitingJournalSync>, RoundEndSignal),
-}
-
-impl RoundMember {
-    /// Returns all logs that wait for a round, and the signals to drop after it.
-    pub fn split(members: Vec<Self>) -> (Vec<LogAwaitingJournalSync>, Vec<RoundEndSignal>) {
-        let mut logs = Vec::new();
-        let mut end_signals = Vec::new();
-        for member in members {
-            match member {
-                Self::Staged(log) => logs.push(log),
-                Self::Shard(of_shard, end_signal) => {
-                    logs.extend(of_shard);
-                    end_signals.push(end_signal);
-                }
-            }
-        }
-        (logs, end_signals)
-    }
+/// Logs that wait for the journal's next round: those of a shard, or one whose append was executed as a job.
+pub(super) struct RoundMember {
+    pub logs: Vec<LogAwaitingJournalSync>,
+    /// Dropped once the logs have reported their appends.
+    pub end_signal: Option<RoundEndSignal>,
 }
 
 /// A log whose append is waiting for the journal's next round, which syncs the appends of several logs together.

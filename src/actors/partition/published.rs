@@ -102,6 +102,8 @@ pub struct Published {
     shares_syncs: AtomicBool,
     /// The size from which the next append should go to the log actor instead of the shard's round.
     round_bytes_max: AtomicU64,
+    /// The node's watch epoch when `round_bytes_max` was set. A tap or an injected fault begins a new one.
+    round_watch_epoch: AtomicU64,
     /// Whether this partition's records may use the reserved disk space.
     uses_reserve: AtomicBool,
     entry_memory: EntryMemory,
@@ -147,6 +149,7 @@ impl Default for Published {
             flushes: AtomicU64::new(0),
             shares_syncs: AtomicBool::new(false),
             round_bytes_max: AtomicU64::new(0),
+            round_watch_epoch: AtomicU64::new(0),
             uses_reserve: AtomicBool::new(false),
             entry_memory: EntryMemory::default(),
             response_memory: MemoryPool::default(),
@@ -297,12 +300,21 @@ impl Published {
         self.shares_syncs.store(enabled, Ordering::Relaxed);
     }
 
-    pub(crate) fn round_bytes_max(&self) -> u64 {
-        self.round_bytes_max.load(Ordering::Relaxed)
+    /// Returns whether an append of `bytes` may skip the log actor, and join the shard's round.
+    pub(crate) fn may_join_round(&self, bytes: u64, watch_epoch: u64) -> bool {
+        bytes < self.round_bytes_max.load(Ordering::Relaxed)
+            && watch_epoch == self.round_watch_epoch.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_round_bytes_max(&self, bytes: u64) {
-        self.round_bytes_max.store(bytes, Ordering::Relaxed);
+    /// Lets appends below `bytes_max` join the shard's rounds, for as long as `watch_epoch` lasts.
+    pub(crate) fn allow_rounds(&self, bytes_max: u64, watch_epoch: u64) {
+        self.round_bytes_max.store(bytes_max, Ordering::Relaxed);
+        self.round_watch_epoch.store(watch_epoch, Ordering::Relaxed);
+    }
+
+    /// Sends the next append to the log actor.
+    pub(crate) fn leave_rounds(&self) {
+        self.round_bytes_max.store(0, Ordering::Relaxed);
     }
 
     /// Sets the cell in which the log pool records the journal's syncs.

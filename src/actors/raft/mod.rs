@@ -262,9 +262,10 @@ impl RaftActor {
         self.queued_pump = Some(QueuedPump::Round);
     }
 
-    /// Returns the access to the shard's rounds, if one of them is likely to take an append of this size.
+    /// Returns the access to the shard's rounds, if an append of this size may join one.
     fn round_writer_for(&self, bytes: u64) -> Option<&RoundWriter> {
-        self.round_writer.as_ref().filter(|_| bytes < self.plan.published.round_bytes_max())
+        let may_join = self.plan.published.may_join_round(bytes, self.env.recorder().watch_epoch());
+        self.round_writer.as_ref().filter(|_| may_join)
     }
 
     /// Returns whether this replica has last published itself as the leader.

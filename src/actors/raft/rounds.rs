@@ -5,7 +5,7 @@
 //! next. A follower's append starts a round at once, and proposals alone may wait briefly for more.
 
 use super::RaftActor;
-use crate::log::{Append, RoundAppends, RoundInFlight, RoundWriter, timer_now};
+use crate::log::{Append, RoundAppends, RoundInFlight, RoundTimer, RoundWriter, timer_now};
 use crate::partition::gather::{GatherOptions, RoundDemand, RoundGathering};
 use duramen_supervision::{HeldMessage, HostState};
 use std::collections::VecDeque;
@@ -22,10 +22,9 @@ pub struct ShardRounds {
     pumps: Vec<HeldMessage<RaftActor>>,
     demand: RoundDemand,
     outstanding: OutstandingToken,
-    /// Set while leaders wait. All replicas have the same timer.
-    timer: Option<RoundWriter>,
+    /// Set once a leader has joined.
+    gathering: Option<(RoundGathering, RoundTimer)>,
     alarm_at: Option<Instant>,
-    gathering: Option<RoundGathering>,
     stage: RoundStage,
     appends: RoundAppends,
     /// Wakes the host's task when a replica joins or appends. It is set only while no round is under way.
@@ -59,8 +58,7 @@ impl ShardRounds {
         writer: &RoundWriter,
         options: GatherOptions,
     ) {
-        self.gathering.get_or_insert_with(|| RoundGathering::new(options));
-        self.timer.get_or_insert_with(|| writer.clone());
+        self.gathering.get_or_insert_with(|| (RoundGathering::new(options), writer.timer()));
         writer.announce();
         self.pumps.push(pump);
         self.wake();
@@ -89,13 +87,14 @@ impl ShardRounds {
 
     /// Returns whether the next round should start. If leaders have to wait, `waker` is woken when their time is up.
     fn is_due(&mut self, waker: &Waker) -> bool {
+        let Some((gathering, timer)) = &mut self.gathering else { return !self.appends.is_empty() };
         if !self.appends.is_empty() {
-            self.gathering.iter_mut().for_each(RoundGathering::interrupt);
+            gathering.interrupt();
             return true;
         }
-        let (Some(gathering), Some(timer)) = (&mut self.gathering, &self.timer) else {
+        if self.pumps.is_empty() {
             return false;
-        };
+        }
         let outstanding = Rc::strong_count(&self.outstanding) - 1;
         let demand = RoundDemand { outstanding, ..self.demand };
         let Some(until) = gathering.wait_until(demand, timer_now()) else { return true };
@@ -124,7 +123,7 @@ impl HostState<RaftActor> for ShardRounds {
             self.submit(cx.waker());
         } else {
             released.extend(self.pumps.drain(..));
-            (self.demand, self.timer) = Default::default();
+            self.demand = RoundDemand::default();
             self.stage = RoundStage::Building;
         }
     }

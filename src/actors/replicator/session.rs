@@ -7,7 +7,6 @@ use super::entry_route::EntryRoute;
 use super::link::{DisconnectReason, PeerLink};
 use super::pacing::CopyPacing;
 use super::payload_loader::PayloadLoader;
-use crate::yield_to_ready_actors;
 use duramen_api::addresses::NodeLocation;
 use duramen_api::cluster_time::REPORT_INTERVAL;
 use duramen_model::GroupId;
@@ -188,6 +187,14 @@ impl<'a> PeerSession<'a> {
         }
         self.copy_pause.is_none()
     }
+}
+
+/// Lets the other actors of this thread handle the messages that they already have, so that their output can be sent
+/// together. Unlike a timer, this adds almost no delay on an idle thread.
+async fn yield_to_ready_actors() {
+    tokio::task::yield_now().await;
+    // The event loop has now polled its sockets. The second turn handles what has arrived in the meantime.
+    tokio::task::yield_now().await;
 }
 
 /// Sends a frame unless it is empty, and adds it to the metrics.

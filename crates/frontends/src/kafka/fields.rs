@@ -261,12 +261,10 @@ impl KafkaFieldWriter {
         self.bytes(&field);
     }
 
-    /// Returns the message in one buffer. Large bytes fields are copied for that.
+    /// Returns the message in one buffer. It must have no large bytes field.
     pub fn into_buffer(self) -> BytesMut {
-        if self.parts.is_empty() {
-            return self.last;
-        }
-        BytesMut::from(&self.finish().concat()[..])
+        assert!(self.parts.is_empty(), "records are sent from buffers of their own");
+        self.last
     }
 
     /// Returns the message as a list of buffers.

@@ -140,12 +140,15 @@ impl LogActor {
         if resets {
             self.step(Event::Resetting, context);
         }
-        // Check for tiering work soon. The append may close a segment or be a new leader's first entry, and either can
-        // make an upload due.
+        // The append may be a new leader's first entry, which can make an upload due.
+        self.check_tiering_soon(context);
+        resets && self.history.state.is_copying()
+    }
+
+    pub(crate) fn check_tiering_soon(&mut self, context: &mut Context<Self>) {
         if self.history.check_timer.is_some() {
             self.schedule_check(ReplicaTieringState::ACTIVE_CHECK_INTERVAL, context);
         }
-        resets && self.history.state.is_copying()
     }
 
     pub(crate) fn has_waiting_request(&self) -> bool {
