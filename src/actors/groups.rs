@@ -8,14 +8,14 @@ use duramen_model::{CommitNotice, GroupId, PeerMessage, ReplicaId};
 use duramen_raft::TargetMembers;
 use duramen_supervision::ActorRef;
 use parking_lot::RwLock;
-use std::collections::BTreeMap;
+use rustc_hash::FxHashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 
 /// This node's replicas, keyed by Raft group. Any thread may use it.
 #[derive(Debug, Default)]
 pub struct Groups {
-    replicas: RwLock<BTreeMap<GroupId, LocalReplica>>,
+    replicas: RwLock<FxHashMap<GroupId, LocalReplica>>,
     /// The highest replica incarnation that the catalogue had assigned when the [`Wanted`] lists were last updated.
     /// A Raft member with a higher incarnation is newer than those lists, so a leader must not remove it for being
     /// absent from them.
@@ -68,9 +68,11 @@ impl Groups {
         self.replicas.read().get(&group).cloned()
     }
 
+    /// Returns all replicas, in the order of their groups.
     pub fn all(&self) -> Vec<(GroupId, LocalReplica)> {
-        let table = self.replicas.read();
-        table.iter().map(|(group, local)| (*group, local.clone())).collect()
+        let mut all: Vec<_> = self.replicas.read().clone().into_iter().collect();
+        all.sort_unstable_by_key(|(group, _)| *group);
+        all
     }
 
     /// Delivers a peer's message to the replica that it is addressed to.

@@ -161,6 +161,7 @@ fn group_message(target: &Target, chance: &mut Chance) -> pb::GroupMessage {
         commit: number(chance),
         commit_term: if chance.coin() { 0 } else { number(chance) },
         reject: chance.coin(),
+        is_unread: chance.coin(),
         reject_hint: if chance.coin() { 0 } else { number(chance) },
         request_snapshot: if chance.coin() { 0 } else { number(chance) },
         priority: if chance.coin() { 0 } else { odd(chance) as i64 },

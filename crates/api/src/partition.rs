@@ -289,6 +289,12 @@ pub trait PartitionApi: Clone + Send + Sync + Unpin + 'static {
     /// such record.
     fn find_time(&self, at: Timestamp) -> impl Future<Output = Result<Offset, ReadError>> + Send;
 
+    /// Waits briefly if this is a follower that nobody has read lately, and that has therefore learned of commits late.
+    /// Call this before a read takes the end of the log into account.
+    fn until_deferred_commits_arrive(&self) -> impl Future<Output = ()> + Send {
+        std::future::ready(())
+    }
+
     /// Returns the offset for a linearizable read: a reader that reads up to it sees everything acknowledged before
     /// this call. A follower requests the offset from its leader.
     fn read_index(&self) -> impl Future<Output = Result<Offset, ReadError>> + Send;

@@ -153,6 +153,7 @@ forward_methods! {
         ) -> Result<Page, ReadError>;
         fn write_key(&self, write: KeyWriteRequest, topic: FreshlyResolvedTopic) -> Result<KeyWriteOutcome, KeyValueRequestError>;
         fn find_time(&self, at: Timestamp) -> Result<Offset, ReadError>;
+        fn until_deferred_commits_arrive(&self) -> ();
         fn read_index(&self) -> Result<Offset, ReadError>;
     }
 }

@@ -67,6 +67,8 @@ pub struct PeerMessage {
     pub commit_term: Term,
     /// In a response, whether the request was rejected.
     pub reject: bool,
+    /// In a response to an append, whether nobody reads the sender, so that its commit notices may wait.
+    pub is_unread: bool,
     /// After a rejection, the index at which the leader should retry.
     pub reject_hint: RaftIndex,
     /// The index at which the sender requests a snapshot, or 0 if it requests none.
@@ -191,6 +193,7 @@ impl PeerMessage {
             commit: RaftIndex(0),
             commit_term: Term(0),
             reject: false,
+            is_unread: false,
             reject_hint: RaftIndex(0),
             request_snapshot: RaftIndex(0),
             priority: 0,

@@ -1,6 +1,7 @@
 //! Tracks what a leader has sent to each follower, so that the leader can avoid redundant messages.
 //!
 //! A follower learns the commit index from the next append, or else from a commit notice, which needs no response.
+//! While nobody reads the follower, the notice is deferred, so that an append usually makes it needless.
 //! Heartbeats are skipped while appends and their acknowledgements flow, because those prove liveness just as well.
 //!
 //! Heartbeats overtake entries on a slow link. The Raft library would take each response as a sign that the entries
@@ -9,7 +10,7 @@
 use super::effects::RaftConfig;
 use super::partition::PartitionRaft;
 use super::storage::SharedRaftStorage;
-use duramen_model::{CommitNotice, RaftIndex, ReplicaId, Term};
+use duramen_model::{CommitNotice, PeerKind, PeerMessage, RaftIndex, ReplicaId, Term};
 use raft::prelude::{Message, MessageType};
 use raft::{ProgressState, StateRole};
 
@@ -18,6 +19,8 @@ use raft::{ProgressState, StateRole};
 pub(super) const HEARTBEATS_MIN: usize = 4;
 /// Beyond this many unacknowledged entries, each append counts as a full message again. That bounds the messages in flight.
 const SMALL_APPENDS_MAX: u64 = 512;
+/// The number of heartbeat intervals for which a commit notice to an unread follower is deferred.
+const DEFERRED_HEARTBEATS: usize = 2;
 
 #[derive(Debug, Default)]
 pub(super) struct FollowerSendTracker {
@@ -30,6 +33,10 @@ struct FollowerSendState {
     id: u64,
     /// The highest commit index that was sent to the follower.
     commit: u64,
+    /// Whether the follower has reported that nobody reads it.
+    is_unread: bool,
+    /// The number of ticks since a commit index was last sent to the follower.
+    ticks_since_commit: usize,
     /// Whether the follower was sent entries since the last heartbeat was due.
     has_entries: bool,
     /// The index that the follower had acknowledged when the last heartbeat was due.
@@ -62,20 +69,23 @@ impl FollowerSendTracker {
         };
         let follower = self.of(message.term, message.to);
         follower.commit = follower.commit.max(commit);
+        follower.ticks_since_commit = 0;
         follower.has_entries |= !message.entries.is_empty();
     }
 }
 
 impl PartitionRaft {
-    /// Notes which followers have a backlog, and returns them. Call this at each tick.
-    pub fn update_backlogs(&mut self, has_backlog: impl Fn(ReplicaId) -> bool) -> Vec<ReplicaId> {
+    /// Counts a tick for each follower, and returns those that have a backlog.
+    pub fn tick_followers(&mut self, has_backlog: impl Fn(ReplicaId) -> bool) -> Vec<ReplicaId> {
         let raft = &self.engine.raft;
         let mut waiting = Vec::new();
         if raft.state != StateRole::Leader {
             return waiting;
         }
         for (id, progress) in raft.prs().iter().filter(|(id, _)| **id != raft.id) {
-            let ticks = &mut self.followers.of(raft.term, *id).backlog_ticks;
+            let follower = self.followers.of(raft.term, *id);
+            follower.ticks_since_commit = follower.ticks_since_commit.saturating_add(1);
+            let ticks = &mut follower.backlog_ticks;
             if progress.matched < raft.raft_log.last_index()
                 && let Some(replica) = ReplicaId::from_raw(*id).filter(|it| has_backlog(*it))
             {
@@ -133,20 +143,51 @@ impl PartitionRaft {
         result
     }
 
-    /// Sends a commit notice to each follower that has not been told that entries it holds are committed. Does nothing
-    /// unless this replica is the leader.
+    /// Notes whether the sender of a valid response to an append has readers.
+    pub(super) fn record_readers(&mut self, response: &PeerMessage) {
+        let raft = &self.engine.raft;
+        if raft.state == StateRole::Leader && raft.term == response.term.0 {
+            self.followers.of(raft.term, response.from.raw()).is_unread = response.is_unread;
+        }
+    }
+
+    /// Asks the leader for a commit notice that it may have deferred, because this follower now has a reader.
+    pub fn request_commit_notice(&mut self) {
+        let RaftConfig { group, me, .. } = self.config;
+        if let Some(leader) = self.leader().filter(|leader| *leader != me)
+            && self.commit() < self.last()
+            && !self.is_installing()
+        {
+            // Only the committed entries are known to match the leader's.
+            let response = PeerMessage::new(group, PeerKind::AppendAnswer, me, leader, self.term());
+            self.outbox.send(PeerMessage {
+                index: self.commit(),
+                commit: self.commit(),
+                ..response
+            });
+        }
+    }
+
+    /// Sends a commit notice to each follower that has not been told that entries it holds are committed, unless the
+    /// notice is deferred. Does nothing unless this replica is the leader.
     pub fn announce_commits(&mut self, mut send: impl FnMut(CommitNotice)) {
         let raft = &self.engine.raft;
         if raft.state != StateRole::Leader {
             return;
         }
+        let membership_index = self.storage.0.borrow().hard_state.membership_index;
         for (id, progress) in raft.prs().iter().filter(|(id, _)| **id != raft.id) {
             let commit = progress.matched.min(raft.raft_log.committed);
-            let announced = &mut self.followers.of(raft.term, *id).commit;
+            let follower = self.followers.of(raft.term, *id);
+            let is_deferred = follower.is_unread
+                && follower.ticks_since_commit < DEFERRED_HEARTBEATS * self.config.heartbeat_ticks
+                && follower.commit >= membership_index.0;
             if let Some(to) = ReplicaId::from_raw(*id)
-                && *announced < commit
+                && follower.commit < commit
+                && !is_deferred
             {
-                *announced = commit;
+                follower.commit = commit;
+                follower.ticks_since_commit = 0;
                 let group = self.config.group;
                 let from = self.config.me;
                 let term = Term(raft.term);

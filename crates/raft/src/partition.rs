@@ -218,6 +218,9 @@ impl PartitionRaft {
             _ => {}
         }
         let result = self.step_engine(raft_message);
+        if result.is_ok() && message.kind == PeerKind::AppendAnswer {
+            self.record_readers(message);
+        }
         self.draw_timeout();
         match result {
             Err(raft::Error::StepPeerNotFound) => Err(fault(InvalidPeerMessage::NotMember)),

@@ -24,6 +24,7 @@ impl PartitionHandle {
         max_bytes: usize,
         isolation: Isolation,
     ) -> Result<Chunk, ReadError> {
+        self.note_reader();
         catch_up_to(self, from).await?;
         if !self.inner.published.is_bounded() {
             self.readable()?;

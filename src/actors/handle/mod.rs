@@ -489,7 +489,9 @@ impl PartitionApi for PartitionHandle {
     }
 
     fn watch(&self) -> watch::Receiver<Offset> {
-        self.inner.published.watch()
+        let changes = self.inner.published.watch();
+        self.note_reader();
+        changes
     }
 
     fn stable_offset(&self) -> Offset {
@@ -570,11 +572,18 @@ impl PartitionApi for PartitionHandle {
     }
 
     fn reader(&self, peer: Option<SocketAddr>, next: Offset) -> Option<Reader> {
-        Some(self.inner.published.readers().open(peer, next, &self.inner.clock))
+        let reader = self.inner.published.readers().open(peer, next, &self.inner.clock);
+        self.note_reader();
+        Some(reader)
+    }
+
+    async fn until_deferred_commits_arrive(&self) {
+        self.wait_for_commit_notice().await;
     }
 
     async fn read_index(&self) -> Result<Offset, ReadError> {
         self.readable()?;
+        self.note_reader();
         if self.inner.published.leads_alone() {
             return Ok(self.high_watermark());
         }

@@ -2,6 +2,7 @@
 
 use super::{PartitionHandle, RETRY_AFTER};
 use crate::partition::published::Phase;
+use crate::raft::ReaderArrived;
 use duramen_api::partition::{PartitionApi, ReadError};
 use duramen_log::{LogError, LogView};
 use duramen_model::{Offset, with_causes};
@@ -16,8 +17,32 @@ const DAMAGE_RETRY_PERIOD: Duration = Duration::from_secs(20);
 const DAMAGE_SERIES_GAP: Duration = Duration::from_secs(3600);
 /// How long a read may still take on a follower whose disk has stalled. The stall may affect only writes.
 const STALLED_READ_WAIT: Duration = Duration::from_secs(1);
+/// How long the first read from a follower waits for a commit notice that the leader has deferred.
+const COMMIT_NOTICE_WAIT_MAX: Duration = Duration::from_millis(50);
 
 impl PartitionHandle {
+    /// Makes sure that this replica, if it is a follower, learns of commits without delay.
+    pub(super) fn note_reader(&self) {
+        let published = &self.inner.published;
+        if published.commit_demand.note_reader() && published.is_follower() {
+            // If the message is refused, the leader's notice follows within two heartbeat intervals.
+            let _ = self.inner.raft.tell(ReaderArrived);
+        }
+    }
+
+    /// Implements [`PartitionApi::until_deferred_commits_arrive`].
+    pub(super) async fn wait_for_commit_notice(&self) {
+        self.note_reader();
+        let published = &self.inner.published;
+        if published.commit_demand.may_be_behind() && published.is_follower() {
+            let end = self.written_end();
+            let mut high_watermark = published.watch();
+            let arrived = high_watermark.wait_for(|high_watermark| *high_watermark >= end);
+            let _ = tokio::time::timeout(COMMIT_NOTICE_WAIT_MAX, arrived).await;
+            published.commit_demand.mark_current();
+        }
+    }
+
     /// Returns the readers' view of the log. Fails until the log is open and the replica knows how much is committed.
     pub(crate) fn view(&self) -> Result<Arc<LogView>, ReadError> {
         let published = &self.inner.published;

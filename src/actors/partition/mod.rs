@@ -6,6 +6,7 @@
 //! diagnosis.
 
 pub mod ack_hold;
+pub(crate) mod commit_demand;
 pub(crate) mod commit_wait;
 pub mod entry_memory;
 pub mod facts;

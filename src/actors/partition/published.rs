@@ -1,6 +1,7 @@
 //! The state that a partition's actors publish. Any thread can read it without sending a message or waiting for an
 //! actor, even while the actors restart.
 
+use super::commit_demand::CommitDemand;
 use super::entry_memory::EntryMemory;
 use super::history::PublishedHistory;
 use super::settled::PublishedTransactions;
@@ -119,6 +120,7 @@ pub struct Published {
     raft_wait: Arc<WaitCell>,
     journal_wait: OnceLock<Arc<WaitCell>>,
     readers: Arc<Readers>,
+    pub(crate) commit_demand: CommitDemand,
     /// Signals that the log has become readable, or that the phase, role, term, leader, members or `deleted_before`
     /// have changed. Appends do not signal it.
     pub(crate) state_changes: Notify,
@@ -161,6 +163,7 @@ impl Default for Published {
             raft_wait: Arc::default(),
             journal_wait: OnceLock::new(),
             readers: Arc::default(),
+            commit_demand: CommitDemand::default(),
             state_changes: Notify::new(),
             history: PublishedHistory::default(),
             tier: OnceLock::new(),
@@ -346,6 +349,11 @@ impl Published {
 
     pub fn readers(&self) -> &Arc<Readers> {
         &self.readers
+    }
+
+    /// Returns whether anybody is waiting for the replica's next records.
+    pub(crate) fn has_readers(&self) -> bool {
+        self.readers.count() > 0 || self.high_watermark.receiver_count() > 0
     }
 
     pub fn transactions(&self) -> &PublishedTransactions {

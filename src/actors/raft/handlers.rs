@@ -6,8 +6,8 @@ use super::messages::Pump;
 use super::replica::LastPublishedRaftRole;
 use super::tail::RecentRaftEntryCache;
 use super::{
-    Committed, FromPeer, LogReady, Persisted, Propose, QueuedPump, RaftActor, RetentionDue,
-    SpaceReturned, WaitOver,
+    Committed, FromPeer, LogReady, Persisted, Propose, QueuedPump, RaftActor, ReaderArrived,
+    RetentionDue, SpaceReturned, WaitOver,
 };
 use crate::inspection::ReplicaStateEvent;
 use crate::log::{RetentionDone, SaveAndRetain};
@@ -16,7 +16,7 @@ use crate::partition::sequences::ProducerSequenceTracker;
 use duramen_api::partition::ProduceError;
 use duramen_hooks::coverage_point;
 use duramen_observe::{Answer, Receipt};
-use duramen_raft::{RecoveredRaftState, Role};
+use duramen_raft::{PartitionRaft, RecoveredRaftState, Role};
 use slog::info;
 use std::time::Duration;
 
@@ -119,6 +119,15 @@ impl actix::Handler<Committed> for RaftActor {
         raft.learn_commit(&notice);
         self.drive();
         self.update_ticking(context);
+    }
+}
+
+impl actix::Handler<ReaderArrived> for RaftActor {
+    type Result = ();
+
+    fn handle(&mut self, _: ReaderArrived, _: &mut Self::Context) {
+        self.raft.iter_mut().for_each(PartitionRaft::request_commit_notice);
+        self.drive();
     }
 }
 
@@ -238,6 +247,8 @@ impl actix::Handler<RetentionDone> for RaftActor {
             self.sequences.mark_unsaved();
         }
         self.after_retention();
+        let published = &self.plan.published;
+        published.commit_demand.expire(|| published.has_readers());
         self.start_producer_expiry(context);
         // Free spare capacity, or thousands of rarely used replicas would each keep memory for entries.
         self.persisted_entries.shrink_to_fit();

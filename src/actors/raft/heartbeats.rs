@@ -11,7 +11,7 @@ use tokio::time::Instant;
 /// The [`NodeHeartbeatTable`] of a node, and its clock. Any thread may use it.
 #[derive(Debug)]
 pub struct SharedHeartbeats {
-    started_at: Instant,
+    pub(super) started_at: Instant,
     table: Mutex<NodeHeartbeatTable>,
 }
 

@@ -110,6 +110,11 @@ pub struct FromPeer(pub PeerMessage);
 #[rtype(result = "()")]
 pub(crate) struct Committed(pub CommitNotice);
 
+/// A notification that a follower which nobody had read for a while has a reader.
+#[derive(Debug, Message)]
+#[rtype(result = "()")]
+pub(crate) struct ReaderArrived;
+
 /// A notification that another node has become unreachable, and that messages in transit to it are lost.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
@@ -246,6 +251,7 @@ hosted_mail!(RaftActor: pub enum RaftMail {
     Persisted(Persisted),
     FromPeer(FromPeer),
     Committed(Committed),
+    ReaderArrived(ReaderArrived),
     ReadIndex(ReadIndex),
     PeerLost(PeerLost),
     PeerFound(PeerFound),
@@ -264,7 +270,7 @@ hosted_mail!(RaftActor: pub enum RaftMail {
 });
 
 mail!(Committed, PeerLost, PeerFound, Transfer, ReadIndex, WaitOver, SpaceReturned, Pump);
-mail!(ListProducers, IndexChanged);
+mail!(ListProducers, IndexChanged, ReaderArrived);
 mail!(ConditionsChanged, EntriesStalled, RollbackProved);
 mail_named!("Desire", TargetMembersChanged);
 mail_named!("TendDue", RetentionDue);

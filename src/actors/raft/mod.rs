@@ -46,7 +46,7 @@ pub use messages::{
     RetentionDue, SpaceReturned, TargetMembersChanged, Transfer, WaitOver,
 };
 pub(crate) use messages::{
-    Committed, IndexChanged, KeyWritePrecondition, ProposeIf, UnmetPrecondition,
+    Committed, IndexChanged, KeyWritePrecondition, ProposeIf, ReaderArrived, UnmetPrecondition,
 };
 pub use messages::{ConditionsChanged, EntriesStalled, RollbackProved};
 use messages::{Pump, RaftMail};
@@ -87,7 +87,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tail::RecentRaftEntryCache;
-use tokio::time::Instant;
 use writes::BufferedRaftStorageWrites;
 
 /// Returns the raft actor's restart policy. The actor always restarts together with its log actor (the partition's
@@ -163,8 +162,6 @@ pub struct RaftActor {
     /// is set.
     leader_contact_at: Option<Duration>,
     is_ticking_leader: bool,
-    /// The time of the last tick.
-    last_tick_at: Option<Instant>,
     ticks: u64,
     policy: GroupPolicy,
     /// The last request to confirm the target members.
@@ -227,7 +224,6 @@ impl RaftActor {
             skipped_ticks: 0,
             leader_contact_at: None,
             is_ticking_leader: false,
-            last_tick_at: None,
             ticks: 0,
             policy: GroupPolicy::default(),
             target_confirmation: None,
@@ -655,6 +651,10 @@ impl Drop for RaftActor {
 impl Hosted for RaftActor {
     type Mail = RaftMail;
     type Shared = ShardRounds;
+
+    fn on_alarm(&mut self, context: &mut RaftContext) {
+        self.tick(context);
+    }
 }
 
 impl Actor for RaftActor {

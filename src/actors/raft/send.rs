@@ -5,7 +5,7 @@ use super::RaftActor;
 use crate::partition::peers::Outgoing;
 use duramen_hooks::coverage_point;
 use duramen_log::producers::snapshot_state;
-use duramen_model::{PeerKind, PeerMessage};
+use duramen_model::{GroupId, PeerKind, PeerMessage};
 
 impl RaftActor {
     pub(super) fn send(&mut self, messages: Vec<PeerMessage>) {
@@ -46,14 +46,17 @@ impl RaftActor {
     pub(super) fn check_backlogs(&mut self) {
         let Some(raft) = &mut self.raft else { return };
         let group = self.plan.group;
-        let waiting = raft.update_backlogs(|to| self.plan.peers.has_backlog(to.node(), group));
+        let waiting = raft.tick_followers(|to| self.plan.peers.has_backlog(to.node(), group));
         for to in waiting {
             // A copy becomes urgent when another voter fails.
             self.plan.peers.set_copying(to.node(), group, self.is_copy(to));
         }
     }
 
-    fn send_now(&mut self, message: PeerMessage) {
+    fn send_now(&mut self, mut message: PeerMessage) {
+        message.is_unread = message.kind == PeerKind::AppendAnswer
+            && self.plan.group != GroupId::CONTROLLER
+            && self.plan.published.commit_demand.allow_deferral();
         self.report_vote(&message);
         self.assert_claims_are_durable(&message);
         let to = message.to;

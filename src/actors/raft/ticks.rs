@@ -2,7 +2,6 @@
 
 use super::RaftContext;
 use super::{RaftActor, RaftOptions, RaftPlan};
-use actix::SpawnHandle;
 use duramen_api::conditions::NodeImpairment;
 use duramen_model::{PeerMessage, RaftIndex, Term};
 use duramen_raft::{PartitionRaft, PolicyEffect, Role};
@@ -17,10 +16,13 @@ const STARVED_ELECTIONS: u32 = 2;
 const BOOTSTRAP_ELECTIONS: u64 = 6;
 /// The number of heartbeat intervals between the ticks of a follower whose leader is alive.
 const FOLLOWER_STRIDE_HEARTBEATS: usize = 2;
+/// The replicas of a node tick in this many groups, so that many share each wake-up of their thread.
+const TICK_PHASES: u32 = 10;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct TickTimer {
-    handle: SpawnHandle,
+    /// The time at which the timer is due.
+    due_at: Instant,
     /// The timer's period, in ticks.
     stride: usize,
 }
@@ -38,12 +40,11 @@ impl RaftActor {
         self.plan.published.set_quiet(self.policy.idling.is_quiesced());
         self.update_leader_entry(leads, is_needed);
         if !is_needed {
-            if let Some(timer) = self.tick_timer.take() {
-                context.cancel_future(timer.handle);
-                self.last_tick_at = None;
+            if self.tick_timer.take().is_some() {
+                context.set_alarm(None);
             }
         } else if self.tick_timer.is_none_or(|timer| timer.stride > self.stride_max()) {
-            self.set_stride(1, context);
+            self.tick_soon(context);
         }
     }
 
@@ -58,31 +59,28 @@ impl RaftActor {
         if may_skip { stride } else { 1 }
     }
 
-    /// Restarts the timer. It keeps its phase, or all followers of a lost node would ask for election permits at once.
-    fn set_stride(&mut self, stride: usize, context: &mut RaftContext) {
+    /// Sets the timer for the next tick. A running timer keeps its phase, or all followers of a lost node would ask for
+    /// election permits at once.
+    fn tick_soon(&mut self, context: &mut RaftContext) {
         let now = Instant::now();
         let tick = self.plan.options.tick;
-        if let Some(last) = &mut self.last_tick_at {
-            let whole_ticks = now.duration_since(*last).as_nanos() / tick.as_nanos();
-            *last += tick * whole_ticks as u32;
-        }
-        let period = tick * stride as u32;
-        let first = self.last_tick_at.unwrap_or(now) + period;
-        let handle = context.run_interval_at(first, period, Self::tick);
-        if let Some(old) = self.tick_timer.replace(TickTimer { handle, stride }) {
-            context.cancel_future(old.handle);
-        }
+        let due_at = match self.tick_timer {
+            Some(timer) => next_in_phase(timer.due_at - tick * timer.stride as u32, tick, now),
+            None => next_in_phase(self.plan.heartbeats.started_at, tick / TICK_PHASES, now + tick),
+        };
+        self.set_timer(TickTimer { due_at, stride: 1 }, context);
     }
 
-    fn tick(&mut self, context: &mut RaftContext) {
-        let Some(TickTimer { stride, .. }) = self.tick_timer else { return };
+    fn set_timer(&mut self, timer: TickTimer, context: &mut RaftContext) {
+        self.tick_timer = Some(timer);
+        context.set_alarm(Some(timer.due_at));
+    }
+
+    pub(super) fn tick(&mut self, context: &mut RaftContext) {
+        let Some(TickTimer { due_at, .. }) = self.tick_timer else { return };
         let now = Instant::now();
         let RaftOptions { tick, election_ticks, .. } = self.plan.options;
-        if is_catch_up_tick(self.last_tick_at, now, tick) {
-            return;
-        }
-        let period = tick * stride as u32;
-        if self.last_tick_at.replace(now).is_some_and(|last| now > last + period + tick / 2) {
+        if now > due_at + tick / 2 {
             self.plan.live.leaders.note_starved(tick * election_ticks as u32 * STARVED_ELECTIONS);
         }
         self.ticks += 1;
@@ -104,11 +102,10 @@ impl RaftActor {
         let has_work = self.has_pending_io() || !self.proposals.is_idle();
         self.run_policy(|policy, view| policy.quiesce_if_idle(view, has_work));
         // Only a tick lengthens the stride, so that messages cannot keep postponing the timer.
-        let next_stride = self.stride_max();
-        self.skipped_ticks = next_stride - 1;
-        if next_stride != stride {
-            self.set_stride(next_stride, context);
-        }
+        let stride = self.stride_max();
+        self.skipped_ticks = stride - 1;
+        let due_at = tick_after(due_at, tick, now) + tick * self.skipped_ticks as u32;
+        self.set_timer(TickTimer { due_at, stride }, context);
         self.update_ticking(context);
         if !self.proposals.is_empty() {
             self.queue_pump(context); // a leadership transfer may have failed
@@ -208,11 +205,17 @@ impl RaftActor {
     }
 }
 
-/// Returns whether this tick only makes up for a missed one, and should be skipped. After a pause of this thread, all
-/// missed ticks fire at once, before the peers' frames are read. If those ticks counted, the replica would
-/// wrongly conclude that its peers had been silent.
-fn is_catch_up_tick(last: Option<Instant>, now: Instant, tick: Duration) -> bool {
-    last.is_some_and(|last| now.duration_since(last) < tick / 2)
+/// Returns the first time after `after` that is a whole number of `step`s from `origin`.
+fn next_in_phase(origin: Instant, step: Duration, after: Instant) -> Instant {
+    let into_step = after.duration_since(origin).as_nanos() % step.as_nanos().max(1);
+    after.max(origin) + step - Duration::from_nanos(into_step as u64)
+}
+
+/// Returns the time of the tick after the one that was due at `due_at`, and has run at `now`. Ticks that a pause of this
+/// thread has missed are left out. They would come before the peers' frames are read, so the replica would wrongly
+/// conclude that its peers had been silent.
+fn tick_after(due_at: Instant, tick: Duration, now: Instant) -> Instant {
+    next_in_phase(due_at, tick, now + tick / 2)
 }
 
 #[cfg(test)]
@@ -222,16 +225,10 @@ mod tests {
     #[test]
     fn a_pause_of_the_thread_counts_as_one_tick_and_a_late_one_as_one() {
         let began = Instant::now();
+        let at = |ms| began + Duration::from_millis(ms);
         let tick = Duration::from_millis(50);
-        let fired = [0, 50, 100, 600, 600, 600, 601, 650, 720, 750].map(Duration::from_millis);
-        let mut last = None;
-        let mut counted = Vec::new();
-        for at in fired {
-            if !is_catch_up_tick(last, began + at, tick) {
-                last = Some(began + at);
-                counted.push(at.as_millis());
-            }
+        for (due, ran, next) in [(0, 0, 50), (150, 600, 650), (700, 720, 750), (700, 740, 800)] {
+            assert_eq!(tick_after(at(due), tick, at(ran)), at(next));
         }
-        assert_eq!(counted, [0, 50, 100, 600, 650, 720, 750]);
     }
 }

@@ -3,6 +3,7 @@
 
 use super::entry_queue::{FrameLimits, TrafficClass};
 use super::link::{DisconnectReason, PeerLink};
+use super::outbox::Outbox;
 use super::window::{DeliverySample, SendWindow};
 use crate::membership::fallback_addresses;
 use duramen_api::addresses::NodeLocation;
@@ -13,6 +14,7 @@ use duramen_guards::tls::ExpectedServer;
 use duramen_hooks::injected::{InjectedBug, is_injected};
 use std::collections::VecDeque;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, Sleep, sleep};
@@ -30,6 +32,7 @@ pub(super) struct PeerConnection {
     has_tls: bool,
     frames: mpsc::Sender<pb::PeerFrame>,
     notices: FrameAckStream,
+    outbox: Arc<Outbox>,
     /// Whether a frame is waiting for room in `frames`.
     awaits_room: bool,
     window: SendWindow,
@@ -103,6 +106,7 @@ impl PeerConnection {
             has_tls: tls.is_some(),
             frames,
             notices,
+            outbox: Arc::clone(&link.outbox),
             awaits_room: false,
             window: SendWindow::default(),
             in_flight: VecDeque::new(),
@@ -207,7 +211,12 @@ impl PeerConnection {
             }
         };
         match notice {
-            Some(count) => Ok(self.record_acknowledgement(count)),
+            Some(notice) => {
+                let count = notice.frames;
+                let has_only_replies = count == self.accepted_frames && !notice.replies.is_empty();
+                self.outbox.receive_replies(notice);
+                Ok(if has_only_replies { None } else { self.record_acknowledgement(count) })
+            }
             // By ending the stream without an error, a peer with TLS asks for a new connection.
             None if self.has_tls => Err(DisconnectReason::CertificatesReplaced),
             None => Err(DisconnectReason::Broken("the peer closed the stream".into())),

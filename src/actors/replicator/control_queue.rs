@@ -1,10 +1,11 @@
-//! Collects everything but entries for the next frames to a peer: heartbeats, votes, responses, commit notices and
-//! reports. All of it is batched, so one frame can carry the heartbeats of many Raft groups.
+//! Collects everything but entries for the next frames to a peer: heartbeats, votes, responses, commit notices, calls
+//! and reports. All of it is batched, so one frame can carry the heartbeats of many Raft groups.
 
 use super::entry_queue::{FrameDraft, carries_entries};
 use super::link::PeerLink;
 use super::outbox::Outbox;
 use super::reports::SentReports;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::{commit_to_pb, heartbeat_to_pb, message_to_pb, wire_bytes};
 use duramen_model::{NodeHeartbeat, PeerKind, PeerMessage};
 use std::collections::VecDeque;
@@ -13,6 +14,7 @@ use std::collections::VecDeque;
 pub(super) struct ControlQueue {
     messages: VecDeque<PeerMessage>,
     heartbeat: Option<NodeHeartbeat>,
+    calls: Vec<pb::FrameCall>,
     pub reports: SentReports,
     /// Whether this node's condition, or the set of Raft groups that it leads, may have changed since the last report.
     pub is_report_due: bool,
@@ -24,6 +26,7 @@ impl ControlQueue {
     pub fn is_due(&self) -> bool {
         !self.messages.is_empty()
             || self.heartbeat.is_some()
+            || !self.calls.is_empty()
             || self.is_report_due
             || self.are_commits_due
     }
@@ -33,6 +36,7 @@ impl ControlQueue {
     pub fn may_join_entries(&self) -> bool {
         !self.is_report_due
             && self.heartbeat.is_none()
+            && self.calls.is_empty()
             && self.messages.iter().all(|it| it.kind == PeerKind::AppendAnswer)
     }
 
@@ -41,6 +45,7 @@ impl ControlQueue {
         if let Some(newest) = outbox.take_heartbeat() {
             self.heartbeat = Some(newest);
         }
+        self.calls.append(&mut outbox.take_calls());
         if !self.messages.is_empty() {
             return;
         }
@@ -55,13 +60,14 @@ impl ControlQueue {
         }
     }
 
-    /// Adds the reports, the commit notices, and as many messages as fit.
+    /// Adds the reports, the calls, the commit notices, and as many messages as fit.
     pub fn fill(&mut self, link: &PeerLink, draft: &mut FrameDraft) {
         let frame = &mut draft.frame;
         if std::mem::take(&mut self.is_report_due) {
             self.reports.add_changes(&link.parts.live, frame);
         }
         frame.heartbeat = self.heartbeat.take().map(heartbeat_to_pb);
+        frame.calls = std::mem::take(&mut self.calls);
         frame.messages.reserve(self.messages.len());
         let mut count = 0;
         let mut bytes = 0;

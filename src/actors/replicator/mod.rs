@@ -5,6 +5,7 @@
 //! messages → the peer's front end → its [`PeerMessageInbox`] → the raft actor of its group. Frequent kinds of message
 //! go straight to the outbox, unless the replicator's messages are being observed.
 
+mod calls;
 mod connection;
 mod control_queue;
 mod entry_queue;

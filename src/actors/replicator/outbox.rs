@@ -2,8 +2,10 @@
 //!
 //! Entries wait in a queue of their own, so that they cannot take the room of heartbeats and votes.
 
+use super::calls::{FrameCalls, ResponseSender};
 use super::entry_queue::{EntryQueue, TrafficClass, carries_entries};
 use crate::partition::peers::Outgoing;
+use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::wire::peer::wire_bytes;
 use duramen_model::memory::MemoryPool;
 use duramen_model::{CommitNotice, GroupId, NodeHeartbeat, PeerKind};
@@ -11,7 +13,7 @@ use duramen_observe::metrics::Counter;
 use parking_lot::{Mutex, MutexGuard};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
@@ -49,6 +51,8 @@ pub struct Outbox {
     has_unseen_entries: AtomicBool,
     has_lost_peer: AtomicBool,
     entries_changed: Notify,
+    /// Ids are not reused after a reconnect, because a thread that hung may still deliver old replies.
+    next_call_id: AtomicU64,
     connection_changes: watch::Sender<()>,
     pub counters: PeerCounters,
 }
@@ -65,6 +69,7 @@ struct PeerOutboxState {
     commits: BTreeMap<GroupId, CommitNotice>,
     commits_due: Option<Instant>,
     heartbeat: Option<NodeHeartbeat>,
+    calls: FrameCalls,
     /// The count and size of all unsent messages, whether reserved, queued, or already taken by the connection.
     usage: OutboxUsage,
     /// A generation number that is incremented each time the outbox is closed, which invalidates earlier reservations.
@@ -171,6 +176,7 @@ impl Outbox {
             has_unseen_entries: AtomicBool::new(false),
             has_lost_peer: AtomicBool::new(false),
             entries_changed: Notify::new(),
+            next_call_id: AtomicU64::new(0),
             connection_changes,
             counters: PeerCounters::default(),
         })
@@ -304,6 +310,25 @@ impl Outbox {
         self.lock_state().heartbeat.take()
     }
 
+    /// Queues a call for the next frame. `sender` is dropped if there will be no response.
+    pub(super) fn call(&self, request: pb::frame_call::Request, sender: ResponseSender) {
+        let id = self.next_call_id.fetch_add(1, Ordering::Relaxed);
+        let mut state = self.lock_state();
+        if state.connected {
+            state.calls.push(pb::FrameCall { id, request: Some(request) }, sender);
+            drop(state);
+            self.not_empty.notify_one();
+        }
+    }
+
+    pub(super) fn take_calls(&self) -> Vec<pb::FrameCall> {
+        self.lock_state().calls.take_unsent()
+    }
+
+    pub(super) fn receive_replies(&self, notice: pb::PeerNotice) {
+        self.lock_state().calls.receive(notice);
+    }
+
     /// Takes all pending commit notices.
     pub(super) fn take_commits(&self) -> BTreeMap<GroupId, CommitNotice> {
         let mut state = self.lock_state();
@@ -343,11 +368,12 @@ impl Outbox {
         state.usage = state.usage.minus(OutboxUsage { messages, bytes });
     }
 
-    /// Waits until a message is queued or commit notices are due to be sent.
+    /// Waits until a message or a call is queued, or commit notices are due to be sent.
     pub async fn filled(&self) {
         loop {
             let due = match &*self.lock_state() {
-                state if state.queue.is_empty() && state.heartbeat.is_none() => state.commits_due,
+                state if state.heartbeat.is_some() || state.calls.has_unsent() => return,
+                state if state.queue.is_empty() => state.commits_due,
                 _ => return,
             };
             match due {

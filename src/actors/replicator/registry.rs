@@ -7,6 +7,8 @@ use crate::partition::peers::{Outgoing, PeerPost};
 use duramen_api::addresses::{Addresses, LocalIdentity};
 use duramen_api::live::LiveCluster;
 use duramen_api::presence::Connections;
+use duramen_client::wire::pb::duramen::v1 as pb;
+use duramen_client::wire::peer::FrameCaller;
 use duramen_guards::tls::ClientTls;
 use duramen_model::memory::MemoryPool;
 use duramen_model::{CommitNotice, GroupId, NodeHeartbeat, NodeId, PeerKind};
@@ -17,7 +19,7 @@ use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 /// A listener for lost and established connections to peers. Messages to an unreachable peer may be lost.
@@ -256,6 +258,23 @@ impl PeerPost for Peers {
         {
             peer.outbox.announce(notice);
         }
+    }
+}
+
+impl FrameCaller for Peers {
+    fn call(
+        &self,
+        to: NodeId,
+        request: pb::frame_call::Request,
+    ) -> oneshot::Receiver<pb::frame_reply::Response> {
+        let (sender, response) = oneshot::channel();
+        if !self.blocked.read().contains(&to)
+            && let Some(peer) = self.peers.read().get(&to)
+            && !peer.actor.is_thread_hung()
+        {
+            peer.outbox.call(request, sender);
+        }
+        response
     }
 }
 

@@ -209,6 +209,7 @@ fn send_counted(
     let messages = frame.messages.len()
         + draft.split_messages
         + heartbeats
+        + frame.calls.len()
         + usize::from(!frame.commits.is_empty());
     let has_news = !frame.leads.is_empty() || frame.condition.is_some() || frame.status.is_some();
     if messages > 0 || has_news || !frame.parts.is_empty() {

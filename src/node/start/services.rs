@@ -176,6 +176,7 @@ impl NodeStartupDeps {
             topics.clone(),
             Arc::clone(&groups.groups),
             self.links.clone(),
+            Arc::clone(&self.peers) as _,
             Arc::clone(&metrics.transactions),
             Arc::clone(&self.clock),
             self.named_logger("node/transactions"),

@@ -4,6 +4,7 @@ use super::other_than;
 use crate::frontends::kafka::{Client, fetch};
 use crate::frontends::kafka_groups::{metadata, topic};
 use crate::frontends::kafka_transactions::Producer;
+use crate::harness::binary::http;
 use duramen::log::batch::BatchBuilder;
 use duramen::testing::{Cluster, block_on};
 use duramen_api::partition::PartitionApi;
@@ -184,6 +185,46 @@ fn followers_learn_of_commits_at_once_by_lists_that_are_not_answered() {
         assert!((4.0..6.0).contains(&each), "{each} messages for each record");
         let waited = waited / ROUNDS as u32;
         assert!(waited < Duration::from_millis(20), "{waited:?}, as for the next heartbeat");
+    });
+}
+
+#[test]
+fn unread_followers_learn_of_commits_from_later_entries_and_their_first_read_is_current() {
+    const PARTITIONS: u32 = 12;
+    const ROUNDS: u64 = 50;
+    simulate(|| {
+        let cluster = cluster(PARTITIONS);
+        let replica = |node, number| cluster.node(node).partition(TOPIC, number);
+        let leaders: Vec<_> =
+            (0..PARTITIONS).map(|it| replica(cluster.leader_of(TOPIC, it), it)).collect();
+        let before = peer_messages(&cluster);
+        for _ in 0..ROUNDS {
+            std::thread::sleep(Duration::from_millis(10));
+            let pending = leaders.iter().map(|it| it.propose_records(vec![record()]).unwrap());
+            pending.collect::<Vec<_>>().into_iter().for_each(|it| _ = block_on(it).unwrap());
+        }
+        let each = (peer_messages(&cluster) - before) / (ROUNDS as f64 * f64::from(PARTITIONS));
+        assert!((3.9..4.4).contains(&each), "{each} messages for each record");
+
+        std::thread::sleep(Duration::from_millis(10));
+        let follower = |number| cluster.leader_of(TOPIC, number) % 3 + 1;
+        let is_behind =
+            |number: &u32| replica(follower(*number), *number).high_watermark().0 < ROUNDS;
+        let behind: Vec<u32> = (0..PARTITIONS).filter(is_behind).collect();
+        assert!(behind.len() > 2, "{behind:?}: the notices were not deferred");
+        let request =
+            pb::FetchRequest { topic: TOPIC.into(), partition: behind[0], ..Default::default() };
+        let address = format!("http://{}", cluster.node(follower(behind[0])).rpc_addr());
+        let mut client = block_on(pb::log_client::LogClient::connect(address)).unwrap();
+        let fetched = block_on(client.fetch_once(request));
+        assert_eq!(fetched.unwrap().into_inner().records.len() as u64, ROUNDS);
+        let path = format!("/v1/topics/{TOPIC}/records?partition={}", behind[1]);
+        let address = cluster.node(follower(behind[1])).http_addr().to_string();
+        let (_, page) = http(&address, "GET", &path, "");
+        let page: serde_json::Value = serde_json::from_str(&page).unwrap();
+        assert_eq!(page["records"].as_array().unwrap().len() as u64, ROUNDS);
+        std::thread::sleep(Duration::from_millis(300));
+        assert_eq!((0..PARTITIONS).find(is_behind), None);
     });
 }
 

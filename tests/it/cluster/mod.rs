@@ -7,6 +7,7 @@ mod deposed;
 mod failover;
 pub mod five_nodes;
 mod formation;
+mod frame_calls;
 mod gossip;
 mod groups;
 mod health;

@@ -279,7 +279,7 @@ fn a_member_that_speaks_for_another_node_is_cut_off() {
         let (frames, mut notices) =
             introduce(receiver.server.address, introduction()).await.unwrap();
         frames.send(frame(N1)).await.unwrap();
-        assert_eq!(notices.next().await.unwrap(), Some(1), "its own word is taken");
+        assert_eq!(notices.next().await.unwrap().unwrap().frames, 1, "its own word is taken");
         frames.send(frame(N3)).await.unwrap();
         let Err(ClientError::Refused(refusal)) = notices.next().await else { panic!("taken") };
         assert_eq!(refusal.message, "1 (node 1) sent a message from n3#1 to n2#2");

@@ -294,7 +294,7 @@ impl PeerConnectionPool {
     }
 }
 
-fn timeout_message(time: Duration) -> String {
+pub(crate) fn timeout_message(time: Duration) -> String {
     format!("no response within {time:.1?}")
 }
 

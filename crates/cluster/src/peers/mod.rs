@@ -8,6 +8,7 @@ pub mod renewal;
 pub mod router;
 
 use crate::peers::connection_pool::PeerConnectionPool;
+use duramen_model::NodeId;
 use std::time::Duration;
 
 /// The timeout of a call to another node.
@@ -17,6 +18,7 @@ pub const CALL_MAX: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct RemoteNodeClient<'l> {
     pub links: &'l PeerConnectionPool,
+    pub node: NodeId,
     pub address: String,
     pub cluster_id: String,
 }

@@ -1,6 +1,6 @@
 //! Calls to the coordinators of transactions, and to their participants, on another node.
 
-use crate::peers::connection_pool::{ON_OWN_BEHALF, PeerCallError};
+use crate::peers::connection_pool::{ON_OWN_BEHALF, PeerCallError, timeout_message};
 use crate::peers::{CALL_MAX, RemoteNodeClient};
 use crate::transactions::{description_from_pb, enlisted_from_pb, participant_to_pb};
 use duramen_api::transactions::{
@@ -8,15 +8,29 @@ use duramen_api::transactions::{
     TransactionFilter, TransactionParticipant,
 };
 use duramen_client::wire::pb::duramen::v1 as pb;
-use duramen_client::wire::peer::FRAME_BYTES_MAX;
+use duramen_client::wire::peer::{FRAME_BYTES_MAX, FrameCaller};
 use duramen_model::batch::Marker;
 use pb::peer_client::PeerClient;
 use pb::transactions_client::TransactionsClient;
 use tonic::Code;
 
 impl RemoteNodeClient<'_> {
+    /// Makes a call in a frame of the stream to the node. Returns `None` if it must be made as a call of its own instead.
+    async fn call_in_frame(
+        &self,
+        frames: &dyn FrameCaller,
+        request: pb::frame_call::Request,
+    ) -> Result<Option<pb::frame_reply::Response>, PeerCallError> {
+        let response = tokio::time::timeout(CALL_MAX, frames.call(self.node, request)).await;
+        response.map(Result::ok).map_err(|_| PeerCallError::NoResponse {
+            address: self.address.clone(),
+            reason: timeout_message(CALL_MAX),
+        })
+    }
+
     pub async fn enlist(
         &self,
+        frames: &dyn FrameCaller,
         id: String,
         AddTxnParticipantsRequest { producer, participants, adds }: AddTxnParticipantsRequest,
         by: TransactionClientIdentity,
@@ -31,20 +45,26 @@ impl RemoteNodeClient<'_> {
             subject: by.subject,
             granted: by.is_granted,
         };
-        let response = self.links.call_idempotent(
-            &self.address,
-            CALL_MAX,
-            ON_OWN_BEHALF,
-            request,
-            |channel, request| async { PeerClient::new(channel).enlist(request).await },
-        );
-        enlisted_from_pb(response.await.map_err(|_| TransactionError::Loading)?)
+        let in_frame = self.call_in_frame(frames, pb::frame_call::Request::Enlist(request.clone()));
+        let response = match in_frame.await {
+            Ok(Some(pb::frame_reply::Response::Enlist(response))) => Ok(response),
+            Ok(_) => {
+                let send =
+                    |channel, request| async { PeerClient::new(channel).enlist(request).await };
+                self.links
+                    .call_idempotent(&self.address, CALL_MAX, ON_OWN_BEHALF, request, send)
+                    .await
+            }
+            Err(error) => Err(error),
+        };
+        enlisted_from_pb(response.map_err(|_| TransactionError::Loading)?)
     }
 
     /// Sends a transaction's commit or abort marker to its participants on the other node. The result has one entry per
     /// participant: `None` if it stored the marker, or an error if it may not have.
     pub async fn send_marker(
         &self,
+        frames: &dyn FrameCaller,
         marker: Marker,
         participants: &[TransactionParticipant],
     ) -> Vec<Option<String>> {
@@ -56,14 +76,19 @@ impl RemoteNodeClient<'_> {
             number: marker.number,
             commit: marker.is_commit,
         };
-        let response = self.links.call_idempotent(
-            &self.address,
-            CALL_MAX,
-            ON_OWN_BEHALF,
-            request,
-            |channel, request| async { PeerClient::new(channel).mark(request).await },
-        );
-        let reason = match response.await {
+        let in_frame = self.call_in_frame(frames, pb::frame_call::Request::Mark(request.clone()));
+        let response = match in_frame.await {
+            Ok(Some(pb::frame_reply::Response::Mark(response))) => Ok(response),
+            Ok(_) => {
+                let send =
+                    |channel, request| async { PeerClient::new(channel).mark(request).await };
+                self.links
+                    .call_idempotent(&self.address, CALL_MAX, ON_OWN_BEHALF, request, send)
+                    .await
+            }
+            Err(error) => Err(error),
+        };
+        let reason = match response {
             Ok(pb::MarkResponse { errors }) if errors.len() == participants.len() => {
                 let errors = errors.into_iter();
                 return errors

@@ -94,6 +94,7 @@ impl GrpcFetchState {
         };
         let filter = KeyFilter::of(&request)?;
         partition.readable()?;
+        partition.until_deferred_commits_arrive().await;
         if let Some(Position::Offset(offset)) = request.position {
             catch_up_to(&partition, Offset(offset)).await?;
         }

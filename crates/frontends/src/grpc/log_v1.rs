@@ -48,6 +48,7 @@ impl LogV1Service {
         let partition = self.route.readable(FIRST_TOPIC, 0, client).map_err(Refusal::from)?;
         wait_for_recovery(&partition).await;
         partition.readable().map_err(status)?;
+        partition.until_deferred_commits_arrive().await;
         Ok(partition)
     }
 }

@@ -4,7 +4,7 @@
 //! A peer's frames are handled one at a time. The next frame is read only after the previous one has been delivered.
 
 use super::peer_processes::{PeerProcesses, ProcessAdmission, StreamRequest, process_id};
-use super::peer_transactions;
+use super::peer_transactions::{self, RunningFrameCalls};
 use super::{ConnectedClient, GrpcResponseStream, GrpcResult};
 use duramen_api::addresses::{AddressChanges, Addresses, LocalIdentity, MemberState};
 use duramen_api::control::{
@@ -365,6 +365,7 @@ struct InboundPeerFrameStream {
     /// The peer's status, which is the sum of the changes on this stream.
     status: NodeStatusReport,
     assembler: MessageAssembler,
+    calls: RunningFrameCalls,
     frames_received: u64,
     /// The number of frames that this node has acknowledged to the peer so far.
     acknowledged: u64,
@@ -372,7 +373,7 @@ struct InboundPeerFrameStream {
 }
 
 impl InboundPeerFrameStream {
-    /// Receives frames until an acknowledgement is due, and returns the acknowledgement. Returns `None` when the peer
+    /// Receives frames until an acknowledgement or a reply is due, and returns the notice. Returns `None` when the peer
     /// has closed its stream, or should continue on a new connection.
     async fn next(&mut self) -> Result<Option<pb::PeerNotice>, Status> {
         loop {
@@ -390,12 +391,13 @@ impl InboundPeerFrameStream {
                 }
                 () = sleep_until(self.next_ack_at), if self.acknowledged < self.frames_received => break,
                 Some(request) = OptionFuture::from(request) => return match request {
-                    StreamRequest::Probe => Ok(Some(pb::PeerNotice { frames: self.acknowledged, takes_commits: true })),
+                    StreamRequest::Probe => Ok(Some(self.notice(Vec::new()))),
                     StreamRequest::Close => Err(second_process_status(&self.service.name(self.from))),
                 },
                 () = self.changes.next() => continue,
                 () = self.drain.clone().begun() => return Err(shutting_down_status()),
                 Some(()) = OptionFuture::from(reconnect) => return Ok(None),
+                replies = self.calls.next_replies() => return Ok(Some(self.notice(replies))),
                 frame = self.frames.message() => frame?,
             };
             let Some(mut frame) = frame else { return Ok(None) };
@@ -403,6 +405,7 @@ impl InboundPeerFrameStream {
                 Status::invalid_argument(format!("{} sent {error}", self.service.name(self.from)))
             })?;
             let wants_ack = frame.wants_ack;
+            self.calls.start(&self.service.deps, std::mem::take(&mut frame.calls))?;
             self.service.deliver_frame(self.from, self.me, frame, &mut self.status)?;
             self.frames_received += 1;
             if let Some(admission) = &mut self.admission {
@@ -414,7 +417,12 @@ impl InboundPeerFrameStream {
         }
         self.acknowledged = self.frames_received;
         self.next_ack_at = Instant::now() + ACK_INTERVAL;
-        Ok(Some(pb::PeerNotice { frames: self.frames_received, takes_commits: true }))
+        Ok(Some(self.notice(Vec::new())))
+    }
+
+    fn notice(&self, replies: Vec<pb::FrameReply>) -> pb::PeerNotice {
+        let frames = self.acknowledged;
+        pb::PeerNotice { frames, takes_commits: true, takes_calls: true, replies }
     }
 
     fn into_stream(self) -> GrpcResponseStream<pb::PeerNotice> {
@@ -488,6 +496,7 @@ impl Peer for DrainablePeerService {
             me,
             status: NodeStatusReport::default(),
             assembler: MessageAssembler::default(),
+            calls: RunningFrameCalls::default(),
             frames_received: 0,
             acknowledged: 0,
             next_ack_at: due,

@@ -152,6 +152,7 @@ async fn consume(
     })?;
     wait_for_recovery(&partition).await;
     partition.readable().map_err(failed)?;
+    partition.until_deferred_commits_arrive().await;
     let read = partition.read_records(Offset(offset), 1, READ_BYTES).await;
     let found = read.map_err(failed)?;
     let (offset, record) = found.into_iter().next().ok_or_else(not_found)?;

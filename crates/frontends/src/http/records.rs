@@ -248,6 +248,7 @@ pub async fn read(
     };
     let Query(query) = query.map_err(|error| HttpError::query(&error))?;
     partition.readable()?;
+    partition.until_deferred_commits_arrive().await;
     let mut from = match (query.offset, query.time) {
         (Some(_), Some(_)) => {
             return Err(HttpError::invalid("give offset or time, not both"));

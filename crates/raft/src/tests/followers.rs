@@ -29,6 +29,45 @@ fn each_follower_gets_one_notice_for_no_more_than_it_has() {
 }
 
 #[test]
+fn the_notice_to_an_unread_follower_waits_for_two_heartbeat_intervals_or_a_reader() {
+    let respond = |raft: &mut PartitionRaft, index, is_unread| {
+        let response = message(PeerKind::AppendAnswer, 2, 1, 1);
+        raft.receive(&PeerMessage { index: RaftIndex(index), is_unread, ..response }).unwrap();
+        settle(raft);
+        notices(raft)
+    };
+    let mut raft = leader_of_three();
+    propose(&mut raft);
+    assert_eq!(respond(&mut raft, 2, true), []);
+    let at_ticks = [(); 5].map(|()| {
+        raft.tick_followers(|_| false);
+        notices(&mut raft)
+    });
+    assert_eq!(at_ticks, [vec![], vec![], vec![], vec![(2, 2)], vec![]]);
+
+    propose(&mut raft);
+    assert_eq!(respond(&mut raft, 3, true), []);
+    assert_eq!(respond(&mut raft, 2, false), [(2, 3)]);
+}
+
+#[test]
+fn a_request_for_a_notice_claims_only_committed_entries() {
+    let mut raft = follower_of_two();
+    raft.request_commit_notice();
+    assert_eq!(settle(&mut raft), [], "it has nothing to learn");
+    let payload = PeerPayload::Internal(Default::default());
+    let entry =
+        |index| PeerEntry { term: Term(1), index: RaftIndex(index), payload: payload.clone() };
+    let append =
+        PeerMessage { entries: vec![entry(1), entry(2)], ..message(PeerKind::Append, 2, 1, 1) };
+    raft.receive(&PeerMessage { commit: RaftIndex(1), ..append }).expect("fine");
+    settle(&mut raft);
+    raft.request_commit_notice();
+    let sent: Vec<_> = settle(&mut raft).iter().map(|it| (it.kind, it.to, it.index)).collect();
+    assert_eq!(sent, [(PeerKind::AppendAnswer, replica(2), RaftIndex(1))]);
+}
+
+#[test]
 fn only_a_notice_of_the_present_leader_commits_and_it_is_not_answered() {
     let mut raft = follower_of_two();
     let payload = PeerPayload::Internal(Default::default());
@@ -89,9 +128,9 @@ fn entries_are_not_resent_while_they_wait_for_the_link() {
     let mut raft = leader_of_three();
     raft.report_unreachable(replica(2));
     propose(&mut raft);
-    assert_eq!(raft.update_backlogs(|to| to == replica(2)), [replica(2)]);
+    assert_eq!(raft.tick_followers(|to| to == replica(2)), [replica(2)]);
     assert!(respond(&mut raft).is_empty());
-    raft.update_backlogs(|_| false);
+    raft.tick_followers(|_| false);
     assert_eq!(respond(&mut raft), [PeerKind::Append], "now it may be lost");
 }
 
@@ -129,6 +168,6 @@ fn a_follower_that_lags_or_has_a_backlog_gets_no_additional_appends() {
     (0..20).for_each(|_| propose(&mut raft));
     acknowledge(&mut raft, 2, 2);
     assert_eq!(receivers_of_proposal(&mut raft), [2]);
-    raft.update_backlogs(|_| true);
+    raft.tick_followers(|_| true);
     assert!(receivers_of_proposal(&mut raft).is_empty());
 }

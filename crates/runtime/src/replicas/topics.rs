@@ -48,7 +48,7 @@ impl NodeTopicService {
         links: &'l PeerConnectionPool,
     ) -> RemoteNodeClient<'l> {
         let cluster_id = self.control().catalogue().cluster_id.clone();
-        RemoteNodeClient { links, address: self.address_of(node), cluster_id }
+        RemoteNodeClient { links, node, address: self.address_of(node), cluster_id }
     }
 
     /// Returns a partition's Raft group, from the catalogue or, if the catalogue lacks the topic, from the local

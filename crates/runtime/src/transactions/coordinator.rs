@@ -14,6 +14,7 @@ use duramen_api::transactions::{
     TransactionParticipant, TransactionRequest, TransactionsApi, TxnCoordinatorResponse,
     WriteMarkersFuture,
 };
+use duramen_client::wire::peer::FrameCaller;
 use duramen_cluster::peers::RemoteNodeClient;
 use duramen_cluster::peers::connection_pool::PeerConnectionPool;
 use duramen_cluster::peers::router::{Attempt, Route, at_leader};
@@ -47,6 +48,7 @@ pub(super) struct TransactionCoordinatorsInner {
     pub(super) topics: NodeTopicService,
     pub(super) groups: Arc<dyn GroupsApi>,
     links: PeerConnectionPool,
+    pub(super) frames: Arc<dyn FrameCaller>,
     /// The actors that run this node's transaction coordinators, by partition of the internal topic.
     pub(super) hosts: Arc<PerPartitionServiceActors<TransactionCoordinatorState>>,
     /// Notified when a client looks up a coordinator while the internal topic does not exist.
@@ -73,6 +75,7 @@ impl LocalTransactionCoordinators {
         topics: NodeTopicService,
         groups: Arc<dyn GroupsApi>,
         links: PeerConnectionPool,
+        frames: Arc<dyn FrameCaller>,
         metrics: Arc<TransactionMetrics>,
         clock: Arc<dyn Clock>,
         logger: Logger,
@@ -91,6 +94,7 @@ impl LocalTransactionCoordinators {
             topics,
             groups,
             links,
+            frames,
             hosts,
             topic_requested: wanted,
             commit_lock: commits,
@@ -224,7 +228,9 @@ impl LocalTransactionCoordinators {
                 Ok(response.transaction_number)
             }
             Route::Remote(leader) => {
-                self.client_for_node(leader.node).enlist(id.into(), enlist, by).await
+                self.client_for_node(leader.node)
+                    .enlist(&*self.0.frames, id.into(), enlist, by)
+                    .await
             }
             Route::NoLeader => self.usable_topic().and(Err(TransactionError::Loading)),
         }

@@ -85,7 +85,9 @@ impl LocalTransactionCoordinators {
             let errors = match leader {
                 None => vec![Some("no leader is known".into()); led.len()],
                 Some(node) if self.is_me(node) => self.write_local_markers(marker, &led).await,
-                Some(node) => self.client_for_node(node).send_marker(marker, &led).await,
+                Some(node) => {
+                    self.client_for_node(node).send_marker(&*self.0.frames, marker, &led).await
+                }
             };
             led.into_iter().zip(errors).collect()
         });

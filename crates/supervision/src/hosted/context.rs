@@ -1,11 +1,13 @@
 //! The context of a hosted actor: its timers and futures, and its access to the host.
 
 use super::Hosted;
+use super::alarms::Alarms;
+use super::host::Host;
 use super::inbox::{HeldMessage, HostedAddr};
 use crate::control::ControlledContext;
 use crate::{ChildContext, Envelope};
-use actix::utils::{IntervalFunc, TimerFunc};
-use actix::{ActorContext, ActorFuture, ActorState, ActorStreamExt, SpawnHandle};
+use actix::utils::TimerFunc;
+use actix::{ActorContext, ActorFuture, ActorState};
 use duramen_observe::Mail;
 use std::cell::RefCell;
 use std::fmt;
@@ -16,28 +18,29 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The context of a [`Hosted`] actor. Its methods work like those of actix's `AsyncContext`.
+/// The context of a [`Hosted`] actor. Most of its methods work like those of actix's `AsyncContext`.
 pub struct HostedContext<A: Hosted> {
     state: ActorState,
     address: HostedAddr<A>,
     shared: Rc<RefCell<A::Shared>>,
-    futures: Vec<SpawnedFuture<A>>,
-    last_handle: SpawnHandle,
+    alarms: Rc<RefCell<Alarms>>,
+    pub(super) alarm_at: Option<Instant>,
+    futures: Vec<Pin<Box<dyn ActorFuture<A, Output = ()>>>>,
     /// Set while the instance's task waits.
     waker: Option<Waker>,
 }
 
-struct SpawnedFuture<A: Hosted> {
-    handle: SpawnHandle,
-    /// `None` while it is being polled, and once it has ended.
-    future: Option<Pin<Box<dyn ActorFuture<A, Output = ()>>>>,
-    is_cancelled: bool,
-}
-
 impl<A: Hosted> HostedContext<A> {
-    pub(super) fn new(address: HostedAddr<A>, shared: Rc<RefCell<A::Shared>>) -> Self {
-        let (futures, last_handle, waker) = Default::default();
-        Self { state: ActorState::Started, address, shared, futures, last_handle, waker }
+    pub(super) fn new(address: HostedAddr<A>, host: &Host<A>) -> Self {
+        Self {
+            state: ActorState::Started,
+            address,
+            shared: Rc::clone(&host.shared),
+            alarms: Rc::clone(&host.alarms),
+            alarm_at: None,
+            futures: Vec::new(),
+            waker: None,
+        }
     }
 
     /// Returns the state that all instances on this thread share.
@@ -62,42 +65,22 @@ impl<A: Hosted> HostedContext<A> {
     }
 
     /// Runs a future with access to the actor.
-    pub fn spawn(&mut self, future: impl ActorFuture<A, Output = ()> + 'static) -> SpawnHandle {
-        self.last_handle = self.last_handle.next();
-        let handle = self.last_handle;
-        self.futures.push(SpawnedFuture {
-            handle,
-            future: Some(Box::pin(future)),
-            is_cancelled: false,
-        });
+    pub fn spawn(&mut self, future: impl ActorFuture<A, Output = ()> + 'static) {
+        self.futures.push(Box::pin(future));
         self.wake();
-        handle
     }
 
     /// Calls `run` once, after `delay`.
-    pub fn run_later(
-        &mut self,
-        delay: Duration,
-        run: impl FnOnce(&mut A, &mut Self) + 'static,
-    ) -> SpawnHandle {
-        self.spawn(TimerFunc::new(delay, run))
+    pub fn run_later(&mut self, delay: Duration, run: impl FnOnce(&mut A, &mut Self) + 'static) {
+        self.spawn(TimerFunc::new(delay, run));
     }
 
-    /// Calls `run` at `first`, and after each further `period`.
-    pub fn run_interval_at(
-        &mut self,
-        first: Instant,
-        period: Duration,
-        run: impl FnMut(&mut A, &mut Self) + 'static,
-    ) -> SpawnHandle {
-        self.spawn(IntervalFunc::new_at(first, period, run).finish())
-    }
-
-    /// Cancels a future or a timer.
-    pub fn cancel_future(&mut self, handle: SpawnHandle) {
-        if let Some(spawned) = self.futures.iter_mut().find(|spawned| spawned.handle == handle) {
-            spawned.future = None;
-            spawned.is_cancelled = true;
+    /// Sets the time of the next call of [`Hosted::on_alarm`], in place of any earlier setting. This costs far less than
+    /// [`HostedContext::run_later`], above all if many instances choose the same time.
+    pub fn set_alarm(&mut self, at: Option<Instant>) {
+        self.alarm_at = at;
+        if let Some(at) = at {
+            self.alarms.borrow_mut().set(at, self.address.key);
         }
     }
 
@@ -108,17 +91,16 @@ impl<A: Hosted> HostedContext<A> {
     /// Polls each future once, including those that they spawn.
     pub(super) fn poll_futures(&mut self, actor: &mut A, cx: &mut Context<'_>) {
         self.waker = None;
-        let mut at = 0;
-        while self.state == ActorState::Running && at < self.futures.len() {
-            if let Some(mut future) = self.futures[at].future.take()
-                && future.as_mut().poll(actor, self, cx).is_pending()
-                && !self.futures[at].is_cancelled
-            {
-                self.futures[at].future = Some(future);
-            }
-            at += 1;
+        let mut polled = Vec::new();
+        while self.state == ActorState::Running && !self.futures.is_empty() {
+            let mut futures = std::mem::take(&mut self.futures);
+            futures.retain_mut(|future| {
+                self.state != ActorState::Running
+                    || future.as_mut().poll(actor, self, cx).is_pending()
+            });
+            polled.append(&mut futures);
         }
-        self.futures.retain(|spawned| spawned.future.is_some());
+        self.futures.append(&mut polled);
         self.waker = Some(cx.waker().clone());
     }
 

@@ -1,6 +1,7 @@
-//! Passes messages to the hosted instances of one type on one thread.
+//! Passes messages and alarms to the hosted instances of one type on one thread.
 
-use super::inbox::{HeldMessage, Inbox};
+use super::alarms::Alarms;
+use super::inbox::{HeldMessage, Inbox, InstanceKey};
 use super::instance::HostedInstance;
 use super::{HostState, Hosted};
 use crate::contain;
@@ -10,9 +11,11 @@ use std::any::Any;
 use std::cell::{OnceCell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use tokio::time::{Instant, Sleep, sleep_until};
 
 /// After this many messages, the host lets the thread's other tasks run. It finishes its batch first, or the timers of
 /// thousands of instances would starve their messages on an overloaded thread.
@@ -28,6 +31,7 @@ pub(super) struct Host<A: Hosted> {
     pub inbox: Arc<Inbox<A>>,
     pub instances: RefCell<Slab<Rc<HostedInstance<A>>>>,
     pub shared: Rc<RefCell<A::Shared>>,
+    pub alarms: Rc<RefCell<Alarms>>,
     /// The messages that are handled next.
     batch: RefCell<VecDeque<HeldMessage<A>>>,
     /// Wakes the host's task. It is set when that first runs.
@@ -41,10 +45,11 @@ impl<A: Hosted> Host<A> {
         HOSTS.with_borrow_mut(|hosts| {
             hosts.retain(|host| host.strong_count() > 0);
             hosts.iter().find_map(|host| host.upgrade()?.downcast().ok()).unwrap_or_else(|| {
-                let (inbox, instances, shared, batch, waker) = Default::default();
-                let host = Rc::new(Self { inbox, instances, shared, batch, waker });
+                let (inbox, instances, shared, alarms, batch, waker) = Default::default();
+                let host = Rc::new(Self { inbox, instances, shared, alarms, batch, waker });
                 hosts.push(Rc::<Self>::downgrade(&host));
-                let task = HostTask(Rc::clone(&host));
+                let timer = Box::pin(sleep_until(Instant::now()));
+                let mut task = HostTask { host: Rc::clone(&host), timer };
                 actix_rt::spawn(poll_fn(move |cx| task.poll(cx)));
                 host
             })
@@ -94,24 +99,55 @@ impl<A: Hosted> Host<A> {
         while !thread_is_abandoned()
             && let Some(HeldMessage { to, envelope }) = batch.pop_front()
         {
-            if let Some(instance) = instances.get(to.slot).filter(|instance| instance.id == to.id) {
+            if let Some(instance) = find(&instances, to) {
                 instance.handle(envelope);
             }
         }
     }
+
+    /// Rings all alarms that are due, even if they are many. On an overloaded thread, the next chance may be far off.
+    fn ring_alarms(&self) {
+        let due = self.alarms.borrow_mut().take_due();
+        let instances = self.instances.borrow();
+        for (at, keys) in due {
+            let keys = keys.into_iter().take_while(|_| !thread_is_abandoned());
+            keys.filter_map(|key| find(&instances, key)).for_each(|instance| instance.ring(at));
+        }
+    }
 }
 
-struct HostTask<A: Hosted>(Rc<Host<A>>);
+fn find<A: Hosted>(
+    instances: &Slab<Rc<HostedInstance<A>>>,
+    key: InstanceKey,
+) -> Option<&Rc<HostedInstance<A>>> {
+    instances.get(key.slot).filter(|instance| instance.id == key.id)
+}
+
+struct HostTask<A: Hosted> {
+    host: Rc<Host<A>>,
+    timer: Pin<Box<Sleep>>,
+}
 
 impl<A: Hosted> HostTask<A> {
-    fn poll(&self, cx: &mut Context<'_>) -> Poll<()> {
-        self.0.run(self.0.waker.get_or_init(|| cx.waker().clone()));
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let host = &self.host;
+        host.run(host.waker.get_or_init(|| cx.waker().clone()));
+        if self.timer.is_elapsed() {
+            host.ring_alarms();
+        }
+        let Some(next) = host.alarms.borrow_mut().next(cx.waker()) else { return Poll::Pending };
+        if self.timer.deadline() != next {
+            self.timer.as_mut().reset(next);
+        }
+        if self.timer.as_mut().poll(cx).is_ready() {
+            cx.waker().wake_by_ref();
+        }
         Poll::Pending
     }
 }
 
 impl<A: Hosted> Drop for HostTask<A> {
     fn drop(&mut self) {
-        self.0.inbox.close();
+        self.host.inbox.close();
     }
 }

@@ -1,4 +1,4 @@
-//! One instance of a hosted actor. Its host runs its handlers, and its own task runs everything else.
+//! One instance of a hosted actor. Its host runs its handlers and its alarm, and its own task runs everything else.
 
 use super::host::Host;
 use super::inbox::{HostedAddr, InstanceKey};
@@ -8,13 +8,16 @@ use crate::instance::{ActorLivenessCounters, Launched, RunningActor};
 use crate::slot::run_as;
 use crate::{ActorEnv, Envelope, ExitReason, contain};
 use actix::{ActorContext, ActorState};
+use duramen_observe::{CurrentActorMessage, PathId};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use tokio::time::Instant;
 
 pub(super) struct HostedInstance<A: Hosted> {
     pub id: u64,
+    path: PathId,
     progress: Arc<ActorLivenessCounters>,
     env: ActorEnv<A>,
     running: RefCell<(HostedContext<A>, A)>,
@@ -36,26 +39,41 @@ pub fn launch<A: Hosted>(
         mailbox: Arc::clone(&env.mailbox),
     };
     let progress = Arc::clone(&control.progress);
-    let mut context = HostedContext::new(address.clone(), Rc::clone(&host.shared));
+    let mut context = HostedContext::new(address.clone(), &host);
     let commands = control.attach::<A>(&mut context);
     context.spawn(commands);
     let actor = build(&mut context, env.clone());
     let running = RefCell::new((context, actor));
-    let instance = Rc::new(HostedInstance { id, progress, env, running });
+    let instance =
+        Rc::new(HostedInstance { id, path: env.recorder().path(), progress, env, running });
     let taken = host.instances.borrow_mut().insert(Rc::clone(&instance));
     assert_eq!(taken, slot, "a factory starts no other instance");
     (address, Box::new(InstanceTask { host, slot, instance }))
 }
 
 impl<A: Hosted> HostedInstance<A> {
-    /// Handles a message, unless the instance is about to exit.
     pub fn handle(&self, envelope: Envelope<A::Mail>) {
+        self.call(|actor, context| envelope.open(actor, context));
+    }
+
+    /// Rings the alarm that was set for `at`, unless it has been replaced.
+    pub fn ring(&self, at: Instant) {
+        let _scope = duramen_observe::enter(CurrentActorMessage::of_actor(self.path));
+        self.call(|actor, context| {
+            if context.alarm_at.take_if(|alarm_at| *alarm_at == at).is_some() {
+                actor.on_alarm(context);
+            }
+        });
+    }
+
+    /// Runs the actor's code, unless the instance is about to exit.
+    fn call(&self, run: impl FnOnce(&mut A, &mut HostedContext<A>)) {
         let _run = run_as(self.id);
         let _in = self.progress.enter_hosted_call();
         let handled = contain(|| {
             let (context, actor) = &mut *self.running.borrow_mut();
             if context.state() == ActorState::Running {
-                envelope.open(actor, context);
+                run(actor, context);
                 if context.state() != ActorState::Running {
                     self.close();
                 }

@@ -1,9 +1,11 @@
 //! Actors that exist by the thousand, and handle few messages each. Waking a task for each message would cost more than
 //! most handlers. So all instances of one type on a thread share one queue and one task, their *host*.
 //!
-//! Each instance remains a child of the tree, with its own restart policy, limits and recorder. Its own task runs its
-//! timers, its futures and the tree's commands, each time after the queue. A panic in a handler ends that instance alone.
+//! Each instance remains a child of the tree, with its own restart policy, limits and recorder. The host also rings its
+//! alarm. Its own task runs its futures and the tree's commands. Both come after the queue. A panic in a handler ends that
+//! instance alone.
 
+mod alarms;
 mod context;
 mod host;
 mod inbox;
@@ -26,6 +28,9 @@ pub trait Hosted:
     type Mail: Mail + Message<Result = ()>;
     /// The state that the instances on one thread share.
     type Shared: HostState<Self>;
+
+    /// Called at the time that was passed to [`HostedContext::set_alarm`].
+    fn on_alarm(&mut self, _: &mut HostedContext<Self>) {}
 }
 
 /// The state that the instances of one host share. It can hold messages back, so that they are handled together.

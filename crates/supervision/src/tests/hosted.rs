@@ -2,10 +2,12 @@
 
 use super::*;
 use std::collections::VecDeque;
+use tokio::time::Instant;
 
 /// Counts the messages that it has handled.
 struct Counter {
     count: u64,
+    at_alarm: Option<Reply<u64>>,
 }
 
 #[derive(Debug)]
@@ -14,6 +16,8 @@ enum Order {
     /// Counts once the gate has this many messages from any instances.
     CountTogether(usize, Reply<u64>),
     CountLater(Reply<u64>),
+    /// Responds when the alarm rings. Without a reply, the alarm panics.
+    CountAt(Option<Instant>, Option<Reply<u64>>),
     Panic,
     PanicInGate,
     Block(ThreadBlocker),
@@ -49,6 +53,10 @@ impl Actor for Counter {
 impl Hosted for Counter {
     type Mail = CounterMail;
     type Shared = Gate;
+
+    fn on_alarm(&mut self, _: &mut HostedContext<Self>) {
+        self.at_alarm.take().expect("boom in the alarm").send(self.count);
+    }
 }
 
 impl Handler<Order> for Counter {
@@ -64,9 +72,11 @@ impl Handler<Order> for Counter {
                 gate.held.push(context.hold(Order::Count(reply)));
             }
             Order::CountLater(reply) => {
-                let cancelled = context.run_later(Duration::ZERO, |_, _| panic!("cancelled"));
-                context.cancel_future(cancelled);
                 context.run_later(Duration::from_millis(1), |counter, _| reply.send(counter.count));
+            }
+            Order::CountAt(at, reply) => {
+                self.at_alarm = reply;
+                context.set_alarm(at);
             }
             Order::Panic => panic!("boom in handler"),
             Order::PanicInGate => context.shared().borrow_mut().must_panic = true,
@@ -82,7 +92,8 @@ async fn two_counters(
 ) -> (TreeWithEventLog, [ActorRef<Counter>; 2]) {
     let root = root(plan("node", Strategy::OneForOne, 9));
     let counters = [one, spec("other")].map(|spec| {
-        root.try_hosted_child(spec, thread.clone(), |_, _| Counter { count: 0 }).unwrap()
+        root.try_hosted_child(spec, thread.clone(), |_, _| Counter { count: 0, at_alarm: None })
+            .unwrap()
     });
     (TreeWithEventLog::start(&root).await, counters)
 }
@@ -145,6 +156,29 @@ fn each_instance_has_its_own_timers_and_mailbox_limit() {
         assert!(matches!(ask_later(&one), Err(Refused::Overloaded { what: Load::Mailbox, .. })));
         assert_eq!(ask_later(&other).unwrap().await, Ok(1));
         assert_eq!((first.await, one.restarts()), (Ok(1), 0));
+        watched.tree.shutdown().await.unwrap();
+    });
+}
+
+#[test]
+fn an_alarm_rings_after_the_queued_messages_and_only_at_its_newest_time() {
+    on_system(async {
+        let (mut watched, [one, other]) = two_counters(ActorThread::Control, spec("one")).await;
+        let now = Instant::now();
+        let count_at = |at| move |reply| Order::CountAt(Some(at), Some(reply));
+        let (at_alarm, _) = tokio::join!(one.ask(1, LONG, count_at(now)), count(&one));
+        assert_eq!(at_alarm, Ok(2));
+
+        one.tell(Order::CountAt(Some(now), None)).unwrap();
+        one.tell(Order::CountAt(None, None)).unwrap();
+        other.tell(Order::CountAt(Some(now + 10 * LONG), None)).unwrap();
+        assert_eq!(count(&other).await, Ok(2));
+        assert_eq!(other.ask(1, LONG, count_at(now + Duration::from_millis(5))).await, Ok(3));
+        assert_eq!(count(&one).await, Ok(5));
+
+        one.tell(Order::CountAt(Some(now), None)).unwrap();
+        assert!(watched.exit_of(one.path()).await.to_string().contains("boom in the alarm"));
+        assert_eq!((count(&other).await, other.restarts()), (Ok(4), 0));
         watched.tree.shutdown().await.unwrap();
     });
 }

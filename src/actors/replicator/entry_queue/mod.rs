@@ -14,6 +14,7 @@ use duramen_client::wire::peer::{
 use duramen_model::memory::{MemoryCharge, MemoryPool};
 use duramen_model::{GroupId, PeerKind, PeerMessage, PeerPayload, RaftIndex, ReplicaId, Term};
 use prost::Message;
+use rustc_hash::FxHashMap;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -66,7 +67,7 @@ pub(super) struct FrameDraft {
 pub(super) struct EntryQueue {
     limits: OutboxLimits,
     /// Each of these groups is either `loading`, or in exactly one list of its class.
-    groups: BTreeMap<GroupId, GroupQueue>,
+    groups: FxHashMap<GroupId, GroupQueue>,
     classes: [ClassQueue; 2],
     loading: Option<GroupId>,
     copied_groups: BTreeSet<GroupId>,
@@ -153,7 +154,7 @@ impl EntryQueue {
     pub fn new(limits: OutboxLimits, memory: &MemoryPool) -> Self {
         Self {
             limits,
-            groups: BTreeMap::new(),
+            groups: FxHashMap::default(),
             classes: Default::default(),
             loading: None,
             copied_groups: BTreeSet::new(),

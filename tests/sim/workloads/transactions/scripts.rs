@@ -5,6 +5,7 @@ use super::processor::Processor;
 use super::reader::OUTPUT;
 use super::worker::Worker;
 use crate::kafka::{Answered, Client, Reaction, Target};
+use crate::knobs::is_shrunk;
 use crate::plan::pick;
 use duramen_sim::{DelayedTrafficDirection, InjectedTcpDelayGuard, elapsed};
 use kafka_protocol::error::ResponseError as Code;
@@ -100,6 +101,10 @@ impl Worker {
                 Script::Late(ApiKey::InitProducerId) => self.late_init().await,
                 Script::Late(key) => self.late(processor, key).await,
                 Script::GivenUp(key) => self.given_up(processor, key).await,
+                // Holding back a frame would cut the link between the nodes, which is a fault and not a script.
+                Script::LateMarker | Script::LateEnlisting if !is_shrunk("peers.frame-calls") => {
+                    Ok(Some(processor))
+                }
                 Script::LateMarker => self.late_marker(processor).await,
                 Script::LateEnlisting => self.late_enlisting(processor).await,
                 Script::Zombie => self.zombie(processor).await,

@@ -32,6 +32,46 @@ pub struct PeerFrame {
     /// Sent at each heartbeat interval while the two nodes share a group that is not idle.
     #[prost(message, optional, tag = "10")]
     pub heartbeat: ::core::option::Option<NodeHeartbeat>,
+    /// Only on the first of a node's two streams, and only for a receiver that has set `takes_calls`.
+    #[prost(message, repeated, tag = "11")]
+    pub calls: ::prost::alloc::vec::Vec<FrameCall>,
+}
+/// A small call that shares a frame with Raft messages. Its reply is in a notice of the same stream.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FrameCall {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(oneof = "frame_call::Request", tags = "2, 3")]
+    pub request: ::core::option::Option<frame_call::Request>,
+}
+/// Nested message and enum types in `FrameCall`.
+pub mod frame_call {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Request {
+        #[prost(message, tag = "2")]
+        Enlist(super::EnlistRequest),
+        #[prost(message, tag = "3")]
+        Mark(super::MarkRequest),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FrameReply {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// Not set if the call has failed. The caller then repeats it as a call of its own.
+    #[prost(oneof = "frame_reply::Response", tags = "2, 3")]
+    pub response: ::core::option::Option<frame_reply::Response>,
+}
+/// Nested message and enum types in `FrameReply`.
+pub mod frame_reply {
+    /// Not set if the call has failed. The caller then repeats it as a call of its own.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Response {
+        #[prost(message, tag = "2")]
+        Enlist(super::EnlistResponse),
+        #[prost(message, tag = "3")]
+        Mark(super::MarkResponse),
+    }
 }
 /// Shows that the sender's leaders are running, except those that it lists. It only postpones elections.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -192,7 +232,7 @@ pub struct Introduction {
     pub version: ::prost::alloc::string::String,
 }
 /// The receiver's acknowledgement of a stream of frames.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PeerNotice {
     /// The number of frames received so far.
     #[prost(uint64, tag = "1")]
@@ -200,6 +240,11 @@ pub struct PeerNotice {
     /// True if the receiver reads `PeerFrame.commits`. Other receivers learn the commit index from heartbeats.
     #[prost(bool, tag = "2")]
     pub takes_commits: bool,
+    /// True if the receiver reads `PeerFrame.calls`.
+    #[prost(bool, tag = "3")]
+    pub takes_calls: bool,
+    #[prost(message, repeated, tag = "4")]
+    pub replies: ::prost::alloc::vec::Vec<FrameReply>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Leads {
@@ -259,6 +304,9 @@ pub struct GroupMessage {
     pub entries: ::prost::alloc::vec::Vec<GroupEntry>,
     #[prost(message, optional, tag = "16")]
     pub snapshot: ::core::option::Option<GroupSnapshot>,
+    /// In a response to an append: nobody reads the sender's replica, so its commit notices may wait.
+    #[prost(bool, tag = "17")]
+    pub is_unread: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GroupEntry {

@@ -3,6 +3,7 @@
 //! authenticated yet.
 
 use super::assembler::SPLIT_MESSAGES_MAX;
+use super::calls::{FRAME_CALL_BYTES_MAX, FRAME_CALLS_MAX};
 use super::convert::{ENTRIES_MAX, FRAME_BYTES_MAX};
 use crate::wire::pb::duramen::v1 as pb;
 use duramen_model::NodeHeartbeat;
@@ -32,8 +33,6 @@ const PARTICIPANTS_MAX: usize = 32_768;
 /// The maximum size in bytes of a share group request. The limit leaves room for all of a group's partitions, even with
 /// the longest names.
 const SHARE_BYTES_MAX: usize = 8 << 20;
-/// The maximum size in bytes of a notice, in which a node acknowledges the frames that it has received.
-const NOTICE_BYTES_MAX: usize = 1 << 10;
 /// The maximum number of messages in one frame.
 const MESSAGES_MAX: usize = 65_536;
 /// The maximum number of partition leaderships that one frame announces.
@@ -138,6 +137,7 @@ impl SizeLimitedPeerMessage for pb::PeerFrame {
         let mut statuses = 0;
         let mut replicas = 0;
         let mut parts = 0;
+        let mut calls = 0;
         let mut silent_leaders = 0;
         fields(bytes, |number, field| match number {
             2 => {
@@ -164,6 +164,10 @@ impl SizeLimitedPeerMessage for pb::PeerFrame {
                 }
                 _ => Ok(()),
             }),
+            11 => {
+                count(&mut calls, "calls", FRAME_CALLS_MAX)?;
+                at_most(field, FRAME_CALL_BYTES_MAX)
+            }
             5 => {
                 count(&mut conditions, "conditions", 1)?;
                 at_most(field, CONDITION_BYTES_MAX)
@@ -250,12 +254,6 @@ impl SizeLimitedPeerMessage for pb::MarkRequest {
     }
 }
 
-impl SizeLimitedPeerMessage for pb::PeerNotice {
-    fn check(bytes: &[u8], _: bool) -> Result<(), MessageBoundsError> {
-        at_most(bytes, NOTICE_BYTES_MAX)
-    }
-}
-
 /// Implements `SizeLimitedPeerMessage` for responses. They come from a node that this node chose to call, so only their size is
 /// checked.
 macro_rules! answers {
@@ -268,7 +266,7 @@ macro_rules! answers {
     };
 }
 
-answers!(pb::JoinResponse, pb::ChangeResponse, pb::EndsResponse);
+answers!(pb::PeerNotice, pb::JoinResponse, pb::ChangeResponse, pb::EndsResponse);
 answers!(pb::EnlistResponse, pb::MarkResponse, pb::ShareResponse);
 answers!(pb::ReadColdResponse, pb::CompactResponse, pb::CheckResponse);
 

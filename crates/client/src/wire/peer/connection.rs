@@ -36,7 +36,7 @@ pub struct PeerClient {
     process: Option<u32>,
 }
 
-/// The stream of acknowledgements in which another node reports how many frames it has received.
+/// The stream of acknowledgements in which another node reports how many frames it has received, and replies to calls.
 #[derive(Debug)]
 pub struct FrameAckStream {
     address: String,
@@ -223,14 +223,11 @@ fn timed_out(timeout: Duration, address: &str) -> ClientError {
 }
 
 impl FrameAckStream {
-    /// Waits for the next acknowledgement, and returns the number of frames that the other node has received. Returns
-    /// `None` if that node has closed the stream without an error.
+    /// Waits for the next acknowledgement. Returns `None` if the other node has closed the stream without an error.
     ///
     /// # Errors
     /// Fails if the connection broke, or if the other node closed the stream with an error.
-    pub async fn next(&mut self) -> Result<Option<u64>, ClientError> {
-        let notice = self.notices.message().await;
-        let notice = notice.map_err(|status| ClientError::of(status, &self.address))?;
-        Ok(notice.map(|notice| notice.frames))
+    pub async fn next(&mut self) -> Result<Option<pb::PeerNotice>, ClientError> {
+        self.notices.message().await.map_err(|status| ClientError::of(status, &self.address))
     }
 }

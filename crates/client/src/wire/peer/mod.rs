@@ -2,6 +2,7 @@
 
 mod assembler;
 mod bounded;
+mod calls;
 mod connection;
 mod convert;
 mod proof;
@@ -11,6 +12,7 @@ pub use bounded::{
     BoundedPeerMessageDecoder, COMMAND_BYTES_MAX, CONDITION_REPLICAS_MAX, ENDS_MAX,
     MessageBoundsError, PeerCodec, SizeLimitedPeerMessage,
 };
+pub use calls::{FRAME_CALL_BYTES_MAX, FRAME_CALLS_MAX, FrameCaller};
 pub use connection::{
     ENTRIES_HEADER, FLOW_CONTROL_HEADER, FrameAckStream, KEEPALIVE_TIMEOUT, PROCESS_HEADER,
     PeerClient, PeerRequestRejection,
