@@ -254,6 +254,17 @@ impl SizeLimitedPeerMessage for pb::MarkRequest {
     }
 }
 
+impl SizeLimitedPeerMessage for pb::PeerNotice {
+    fn check(bytes: &[u8], _: bool) -> Result<(), MessageBoundsError> {
+        at_most(bytes, FRAME_BYTES_MAX)?;
+        let mut replies = 0;
+        fields(bytes, |number, _| match number {
+            4 => count(&mut replies, "replies", FRAME_CALLS_MAX),
+            _ => Ok(()),
+        })
+    }
+}
+
 /// Implements `SizeLimitedPeerMessage` for responses. They come from a node that this node chose to call, so only their size is
 /// checked.
 macro_rules! answers {
@@ -266,7 +277,7 @@ macro_rules! answers {
     };
 }
 
-answers!(pb::PeerNotice, pb::JoinResponse, pb::ChangeResponse, pb::EndsResponse);
+answers!(pb::JoinResponse, pb::ChangeResponse, pb::EndsResponse);
 answers!(pb::EnlistResponse, pb::MarkResponse, pb::ShareResponse);
 answers!(pb::ReadColdResponse, pb::CompactResponse, pb::CheckResponse);
 
@@ -343,6 +354,18 @@ mod tests {
     fn of_entries(entries: Vec<pb::GroupEntry>) -> pb::PeerFrame {
         let message = pb::GroupMessage { entries, ..Default::default() };
         pb::PeerFrame { messages: vec![message], ..Default::default() }
+    }
+
+    #[test]
+    fn no_more_calls_or_replies_are_decoded_than_may_be_unanswered() {
+        for (count, is_accepted) in [(FRAME_CALLS_MAX, true), (FRAME_CALLS_MAX + 1, false)] {
+            let calls = vec![pb::FrameCall::default(); count];
+            let frame = pb::PeerFrame { calls, ..Default::default() }.encode_to_vec();
+            assert_eq!(pb::PeerFrame::check(&frame, false).is_ok(), is_accepted);
+            let replies = vec![pb::FrameReply::default(); count];
+            let notice = pb::PeerNotice { replies, ..Default::default() }.encode_to_vec();
+            assert_eq!(pb::PeerNotice::check(&notice, false).is_ok(), is_accepted);
+        }
     }
 
     #[test]
