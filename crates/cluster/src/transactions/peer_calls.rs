@@ -12,20 +12,29 @@ use duramen_client::wire::peer::{FRAME_BYTES_MAX, FrameCaller};
 use duramen_model::batch::Marker;
 use pb::peer_client::PeerClient;
 use pb::transactions_client::TransactionsClient;
-use tonic::Code;
+use tonic::transport::Channel;
+use tonic::{Code, Request, Response, Status};
 
 impl RemoteNodeClient<'_> {
-    /// Makes a call in a frame of the stream to the node. Returns `None` if it must be made as a call of its own instead.
-    async fn call_in_frame(
+    /// Makes an idempotent call in a frame of the stream to the node. If that brings no response, `send` makes it as a
+    /// call of its own.
+    async fn call_in_frame<Q: Clone, A, F: Future<Output = Result<Response<A>, Status>>>(
         &self,
         frames: &dyn FrameCaller,
-        request: pb::frame_call::Request,
-    ) -> Result<Option<pb::frame_reply::Response>, PeerCallError> {
-        let response = tokio::time::timeout(CALL_MAX, frames.call(self.node, request)).await;
-        response.map(Result::ok).map_err(|_| PeerCallError::NoResponse {
-            address: self.address.clone(),
-            reason: timeout_message(CALL_MAX),
-        })
+        request: Q,
+        wrap: fn(Q) -> pb::frame_call::Request,
+        unwrap: fn(pb::frame_reply::Response) -> Option<A>,
+        send: impl FnOnce(Channel, Request<Q>) -> F + Clone,
+    ) -> Result<A, PeerCallError> {
+        let reply = frames.call(self.node, wrap(request.clone()));
+        let Ok(reply) = tokio::time::timeout(CALL_MAX, reply).await else {
+            let address = self.address.clone();
+            return Err(PeerCallError::NoResponse { address, reason: timeout_message(CALL_MAX) });
+        };
+        if let Some(response) = reply.ok().and_then(unwrap) {
+            return Ok(response);
+        }
+        self.links.call_idempotent(&self.address, CALL_MAX, ON_OWN_BEHALF, request, send).await
     }
 
     pub async fn enlist(
@@ -45,19 +54,17 @@ impl RemoteNodeClient<'_> {
             subject: by.subject,
             granted: by.is_granted,
         };
-        let in_frame = self.call_in_frame(frames, pb::frame_call::Request::Enlist(request.clone()));
-        let response = match in_frame.await {
-            Ok(Some(pb::frame_reply::Response::Enlist(response))) => Ok(response),
-            Ok(_) => {
-                let send =
-                    |channel, request| async { PeerClient::new(channel).enlist(request).await };
-                self.links
-                    .call_idempotent(&self.address, CALL_MAX, ON_OWN_BEHALF, request, send)
-                    .await
-            }
-            Err(error) => Err(error),
-        };
-        enlisted_from_pb(response.map_err(|_| TransactionError::Loading)?)
+        let response = self.call_in_frame(
+            frames,
+            request,
+            pb::frame_call::Request::Enlist,
+            |reply| match reply {
+                pb::frame_reply::Response::Enlist(response) => Some(response),
+                _ => None,
+            },
+            |channel, request| async { PeerClient::new(channel).enlist(request).await },
+        );
+        enlisted_from_pb(response.await.map_err(|_| TransactionError::Loading)?)
     }
 
     /// Sends a transaction's commit or abort marker to its participants on the other node. The result has one entry per
@@ -76,19 +83,17 @@ impl RemoteNodeClient<'_> {
             number: marker.number,
             commit: marker.is_commit,
         };
-        let in_frame = self.call_in_frame(frames, pb::frame_call::Request::Mark(request.clone()));
-        let response = match in_frame.await {
-            Ok(Some(pb::frame_reply::Response::Mark(response))) => Ok(response),
-            Ok(_) => {
-                let send =
-                    |channel, request| async { PeerClient::new(channel).mark(request).await };
-                self.links
-                    .call_idempotent(&self.address, CALL_MAX, ON_OWN_BEHALF, request, send)
-                    .await
-            }
-            Err(error) => Err(error),
-        };
-        let reason = match response {
+        let response = self.call_in_frame(
+            frames,
+            request,
+            pb::frame_call::Request::Mark,
+            |reply| match reply {
+                pb::frame_reply::Response::Mark(response) => Some(response),
+                _ => None,
+            },
+            |channel, request| async { PeerClient::new(channel).mark(request).await },
+        );
+        let reason = match response.await {
             Ok(pb::MarkResponse { errors }) if errors.len() == participants.len() => {
                 let errors = errors.into_iter();
                 return errors
