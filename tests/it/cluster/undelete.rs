@@ -127,6 +127,7 @@ fn tombstones_get_their_whole_retention_again() {
     until("the younger tombstone expires", || !has_tombstone("witness"));
     let began = std::time::Instant::now();
     succeed(&cluster, "topic undelete deleted");
+    until("its replica serves", || attempt(&cluster, "get deleted other").0);
     until("the older tombstone expires", || !has_tombstone("deleted"));
     assert!(began.elapsed().as_secs() >= 8);
 }

@@ -24,6 +24,12 @@ pub static ALL: &[Regression] = &[
         seeds: 1..=1,
         script: |cluster, _| Box::pin(start_while_a_name_changes_hands(cluster)),
     },
+    Regression {
+        name: "compact-and-check-after-an-undelete",
+        nodes: 3,
+        seeds: 1..=1,
+        script: |cluster, _| Box::pin(compact_and_check_after_an_undelete(cluster)),
+    },
 ];
 
 /// The node whose replicas fall behind its catalogue.
@@ -124,4 +130,31 @@ async fn start_while_a_name_changes_hands(cluster: &Cluster) {
     cluster.until_whole().await;
     let replica = Machine::new(SLOW).directory().join(format!("data/partitions/{TOPIC}/0"));
     assert!(replica.exists(), "the new topic has no replica on n{SLOW}");
+}
+
+/// A node is still renaming its replica when the undelete returns. A request for all replicas must reach that one too.
+async fn compact_and_check_after_an_undelete(cluster: &Cluster) {
+    set_grace(cluster).await;
+    cluster.create_topic(TOPIC, 1, &[("cleanup", "compact")]).await;
+    cluster.until_whole().await;
+    let delete_and_undelete = async || {
+        Machine::new(SLOW).set_disk_delay(Duration::ZERO);
+        delete(TOPIC).await;
+        sleep(Duration::from_secs(5)).await;
+        Machine::new(SLOW).set_disk_delay(Duration::from_millis(20));
+        let request = pb::UndeleteTopicRequest { name: TOPIC.into(), ..Default::default() };
+        admin(1).await.undelete_topic(request).await.unwrap();
+    };
+
+    delete_and_undelete().await;
+    let request = pb::CompactTopicRequest { name: TOPIC.into() };
+    let replicas = admin(1).await.compact_topic(request).await.unwrap().replicas;
+    assert!(replicas.iter().all(|it| it.compaction.is_some()), "{replicas:?}");
+
+    delete_and_undelete().await;
+    let request =
+        pb::CheckReplicasRequest { topic: TOPIC.into(), start: true, ..Default::default() };
+    let replicas = admin(1).await.check_replicas(request).await.unwrap().replicas;
+    assert!(replicas.iter().all(|it| it.serving && !it.check.is_empty()), "{replicas:?}");
+    Machine::new(SLOW).set_disk_delay(Duration::ZERO);
 }

@@ -12,7 +12,12 @@ use std::fmt;
 /// method's `start` argument is set, the method first requests a compaction run on each replica that it reports.
 pub trait CompactionApi: Send + Sync + fmt::Debug {
     /// Returns the compaction status of a topic's replicas on this node.
-    fn local_status(&self, name: &str, topic: TopicId, start: bool) -> Vec<pb::ReplicaCompaction>;
+    fn local_status<'a>(
+        &'a self,
+        name: &'a str,
+        topic: TopicId,
+        start: bool,
+    ) -> BoxFuture<'a, Vec<pb::ReplicaCompaction>>;
 
     /// Returns the compaction status of all replicas of a topic, by partition and node.
     fn cluster_status<'a>(

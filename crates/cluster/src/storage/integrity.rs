@@ -33,7 +33,7 @@ pub trait IntegrityApi: Send + Sync + fmt::Debug {
         &self,
         groups: RangeInclusive<u64>,
         start: Option<CheckScope>,
-    ) -> Vec<pb::ReplicaCheck>;
+    ) -> BoxFuture<'_, Vec<pb::ReplicaCheck>>;
 
     /// Returns the integrity check status of the replicas that `node` has of the given Raft groups, or the error that
     /// prevented reading it.

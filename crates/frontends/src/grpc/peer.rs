@@ -575,11 +575,11 @@ impl Peer for DrainablePeerService {
         &self,
         request: Request<pb::CompactRequest>,
     ) -> GrpcResult<pb::CompactResponse> {
-        super::peer_cold::compact(&self.service.deps, &request.into_inner())
+        super::peer_cold::compact(&self.service.deps, &request.into_inner()).await
     }
 
     async fn check(&self, request: Request<pb::CheckRequest>) -> GrpcResult<pb::CheckResponse> {
-        super::peer_cold::check(&self.service.deps, &request.into_inner())
+        super::peer_cold::check(&self.service.deps, &request.into_inner()).await
     }
 
     async fn share(&self, request: Request<pb::ShareRequest>) -> GrpcResult<pb::ShareResponse> {

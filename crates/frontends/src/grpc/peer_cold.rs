@@ -21,24 +21,24 @@ pub(super) async fn read(
     Ok(Response::new(pb::ReadColdResponse { content }))
 }
 
-pub(super) fn compact(
+pub(super) async fn compact(
     parts: &PeerServiceDeps,
     request: &pb::CompactRequest,
 ) -> GrpcResult<pb::CompactResponse> {
     let compaction = for_member(parts, &request.cluster_id, parts.compaction.as_deref())?;
     let replicas =
-        compaction.local_status(&request.topic, TopicId(request.topic_id), request.start);
+        compaction.local_status(&request.topic, TopicId(request.topic_id), request.start).await;
     let replicas = pb::TopicCompaction { replicas }.encode_to_vec().into();
     Ok(Response::new(pb::CompactResponse { replicas }))
 }
 
-pub(super) fn check(
+pub(super) async fn check(
     parts: &PeerServiceDeps,
     request: &pb::CheckRequest,
 ) -> GrpcResult<pb::CheckResponse> {
     let integrity = for_member(parts, &request.cluster_id, parts.integrity.as_deref())?;
     let start = CheckScope::of_request(request.start, request.tiered);
-    let replicas = integrity.local_status(request.first_group..=request.last_group, start);
+    let replicas = integrity.local_status(request.first_group..=request.last_group, start).await;
     let replicas = pb::ReplicaChecks { replicas, node: 0 }.encode_to_vec().into();
     Ok(Response::new(pb::CheckResponse { replicas }))
 }

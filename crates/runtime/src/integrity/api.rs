@@ -76,6 +76,33 @@ impl IntegrityCheckService {
         }
     }
 
+    fn request_and_report(
+        &self,
+        groups: RangeInclusive<u64>,
+        start: Option<CheckScope>,
+    ) -> Vec<pb::ReplicaCheck> {
+        let mut targets = self.checker.targets();
+        let mut requests = self.checker.requests.lock();
+        requests.retain(|key, _| targets.binary_search_by_key(key, |target| target.key).is_ok());
+        let mut tiered_checks = self.checker.tiered_checks.lock();
+        tiered_checks.retain(|key, _| requests.contains_key(key));
+        targets.retain(|target| groups.contains(&target.key.0));
+        if start == Some(CheckScope::FilesAndTiered) {
+            tiered_checks
+                .extend(targets.iter().map(|target| (target.key, TieredCheckState::Requested)));
+        }
+        drop(tiered_checks);
+        if start.is_some() {
+            requests.extend(
+                targets.iter().map(|target| (target.key, IntegrityCheckRequestState::Waiting)),
+            );
+            self.checker.requested.notify_one();
+        }
+        drop(requests);
+        self.checker.fail_unserved();
+        targets.iter().map(|target| self.report(target)).collect()
+    }
+
     async fn request_remote_check(
         &self,
         address: &str,
@@ -115,27 +142,13 @@ impl IntegrityApi for IntegrityCheckService {
         &self,
         groups: RangeInclusive<u64>,
         start: Option<CheckScope>,
-    ) -> Vec<pb::ReplicaCheck> {
-        let mut targets = self.checker.targets();
-        let mut requests = self.checker.requests.lock();
-        requests.retain(|key, _| targets.binary_search_by_key(key, |target| target.key).is_ok());
-        let mut tiered_checks = self.checker.tiered_checks.lock();
-        tiered_checks.retain(|key, _| requests.contains_key(key));
-        targets.retain(|target| groups.contains(&target.key.0));
-        if start == Some(CheckScope::FilesAndTiered) {
-            tiered_checks
-                .extend(targets.iter().map(|target| (target.key, TieredCheckState::Requested)));
-        }
-        drop(tiered_checks);
-        if start.is_some() {
-            requests.extend(
-                targets.iter().map(|target| (target.key, IntegrityCheckRequestState::Waiting)),
-            );
-            self.checker.requested.notify_one();
-        }
-        drop(requests);
-        self.checker.fail_unserved();
-        targets.iter().map(|target| self.report(target)).collect()
+    ) -> BoxFuture<'_, Vec<pb::ReplicaCheck>> {
+        Box::pin(async move {
+            if start.is_some() {
+                self.topics.until_replicas_are_current().await;
+            }
+            self.request_and_report(groups, start)
+        })
     }
 
     fn node_status(
@@ -146,7 +159,7 @@ impl IntegrityApi for IntegrityCheckService {
     ) -> BoxFuture<'_, Result<Vec<pb::ReplicaCheck>, String>> {
         Box::pin(async move {
             if self.topics.control().node() == Some(node) {
-                return Ok(self.local_status(groups, start));
+                return Ok(self.local_status(groups, start).await);
             }
             let cluster_id = self.topics.control().catalogue().cluster_id.clone();
             let (first_group, last_group) = groups.into_inner();

@@ -99,7 +99,7 @@ impl NodeCompactionService {
         start: bool,
     ) -> Result<Vec<pb::ReplicaCompaction>, String> {
         if self.topics.control().node() == Some(node) {
-            return Ok(self.local_status(name.as_str(), id, start));
+            return Ok(self.local_status(name.as_str(), id, start).await);
         }
         self.topics.client_for_node(node, &self.links).compaction((name, id), start).await
     }
@@ -128,19 +128,29 @@ fn report(local: &LocalReplica, start: bool) -> Result<Option<pb::Compaction>, S
 }
 
 impl CompactionApi for NodeCompactionService {
-    fn local_status(&self, name: &str, topic: TopicId, start: bool) -> Vec<pb::ReplicaCompaction> {
-        let mut replicas = Vec::new();
-        for (partition, local) in self.topics.partitions.of_topic(name) {
-            if local.plan.group.partition().is_some_and(|(of, _)| of == topic) {
-                let (compaction, error) = match report(&local, start) {
-                    Ok(compaction) => (compaction, String::new()),
-                    Err(error) => (None, error),
-                };
-                let node = local.plan.replica_id.node().0;
-                replicas.push(pb::ReplicaCompaction { partition, node, compaction, error });
+    fn local_status<'a>(
+        &'a self,
+        name: &'a str,
+        topic: TopicId,
+        start: bool,
+    ) -> BoxFuture<'a, Vec<pb::ReplicaCompaction>> {
+        Box::pin(async move {
+            if start {
+                self.topics.until_replicas_are_current().await;
             }
-        }
-        replicas
+            let mut replicas = Vec::new();
+            for (partition, local) in self.topics.partitions.of_topic(name) {
+                if local.plan.group.partition().is_some_and(|(of, _)| of == topic) {
+                    let (compaction, error) = match report(&local, start) {
+                        Ok(compaction) => (compaction, String::new()),
+                        Err(error) => (None, error),
+                    };
+                    let node = local.plan.replica_id.node().0;
+                    replicas.push(pb::ReplicaCompaction { partition, node, compaction, error });
+                }
+            }
+            replicas
+        })
     }
 
     fn cluster_status<'a>(

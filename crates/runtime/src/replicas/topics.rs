@@ -28,6 +28,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// How long a request for each replica waits for replicas that are about to start. It is less than the time for which
+/// another node waits for the response.
+const REPLICAS_WAIT_MAX: Duration = Duration::from_secs(2);
+
 #[derive(Debug, Clone)]
 pub struct NodeTopicService {
     pub partitions: LocalReplicaRegistry,
@@ -49,6 +53,17 @@ impl NodeTopicService {
     ) -> RemoteNodeClient<'l> {
         let cluster_id = self.control().catalogue().cluster_id.clone();
         RemoteNodeClient { links, node, address: self.address_of(node), cluster_id }
+    }
+
+    /// Waits briefly until this node's replicas match the cluster's catalogue and have opened their logs. A request for
+    /// each replica of a topic that was just created, undeleted or altered would otherwise miss some.
+    pub async fn until_replicas_are_current(&self) {
+        let current = async {
+            self.groups.view.live.target_confirmations.until_current().await;
+            self.partitions.wait_until_recovered().await;
+        };
+        // The response names each replica that is still missing.
+        let _ = tokio::time::timeout(REPLICAS_WAIT_MAX, current).await;
     }
 
     /// Returns a partition's Raft group, from the catalogue or, if the catalogue lacks the topic, from the local
