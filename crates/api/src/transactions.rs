@@ -11,6 +11,8 @@ use std::time::Duration;
 
 /// The maximum length of a transactional id, in bytes.
 pub const ID_BYTES_MAX: usize = 1024;
+/// The number of coordinators, each of which has one partition of the internal topic.
+pub const COORDINATORS: u32 = 8;
 /// The maximum number of transactional ids in one partition of the internal topic.
 pub const IDS_MAX: usize = 200_000;
 /// The maximum number of transactional ids in one gRPC response. A longer list from another node may be truncated.
@@ -220,6 +222,8 @@ pub struct TransactionFilter {
     pub phases: Vec<TransactionPhase>,
     /// Producer ids to match against the current producer, or against the producer of the last transaction.
     pub producers: Vec<i64>,
+    /// Selects only the ids that sort after this one. A coordinator on a node of version 0.5 ignores this field.
+    pub after: Option<String>,
     /// The maximum number of transactional ids to list, or `None` for no limit.
     pub limit: Option<usize>,
     /// Selects only the ids that this partition of the internal topic coordinates.

@@ -57,9 +57,11 @@ pub fn run(args: TransactionArgs) -> Result<(), Failure> {
                     if all { &[] } else { &TransactionPhase::UNFINISHED };
                 let states = phases.iter().map(|phase| phase.name().to_owned()).collect();
                 let request = ListTransactionsRequest { states, ..Default::default() };
-                common
-                    .output_format
-                    .print(&list(&common, request).await?, |listed| table(listed, all))
+                let page =
+                    |after| list(&common, ListTransactionsRequest { after, ..request.clone() });
+                let listed = join_pages(page).await?;
+                common.output_format.print(&listed, |listed| table(listed, all))?;
+                if listed.more { Err(incomplete_list()) } else { Ok(()) }
             }
             TransactionCommand::Describe { id, common } => {
                 common.output_format.print(&find(&common, id).await?, details)
@@ -76,6 +78,31 @@ async fn list(
     let list =
         async |client: &Client| client.transactions().list_transactions(request.clone()).await;
     common.request_cluster(async |cluster| cluster.ask_any(RETRY_TIMEOUT, list).await).await
+}
+
+/// Requests the page after the last id until the list is complete. `more` stays set if a page brings no new id, which
+/// happens when an older node ignores that id and repeats its first page.
+async fn join_pages<F: Future<Output = Result<TransactionList, Failure>>>(
+    page_after: impl Fn(Option<String>) -> F,
+) -> Result<TransactionList, Failure> {
+    let mut listed = page_after(None).await?;
+    while listed.more {
+        let Some(last) = listed.transactions.last().map(|it| it.id.clone()) else { break };
+        let mut page = page_after(Some(last.clone())).await?;
+        page.transactions.retain(|it| it.id > last);
+        listed.more = page.more;
+        if page.transactions.is_empty() {
+            break;
+        }
+        listed.transactions.append(&mut page.transactions);
+    }
+    Ok(listed)
+}
+
+fn incomplete_list() -> Failure {
+    Failure::new(FailureClass::Temporary, "the list is incomplete")
+        .cause("a node runs an older version, which lists only its first transactional ids")
+        .advice("upgrade all nodes; `duramen transaction describe ID` finds any single id")
 }
 
 async fn find(common: &ClusterCommonArgs, id: String) -> Result<Transaction, Failure> {
@@ -115,7 +142,7 @@ fn client(transaction: &Transaction) -> String {
 }
 
 fn table(listed: &TransactionList, all: bool) -> String {
-    if listed.transactions.is_empty() {
+    if listed.transactions.is_empty() && !listed.more {
         let none = "no transaction is unfinished; --all shows every transactional id\n";
         return if all { "there is no transactional id\n" } else { none }.into();
     }
@@ -156,4 +183,28 @@ fn details(transaction: &Transaction) -> String {
         ("groups", text(&transaction.groups.join(", "))),
     ];
     align(&rows.map(|(name, value)| vec![name.to_owned(), value]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Lists five ids from a node whose pages have two. With `is_older`, the node always sends its first page.
+    fn joined(is_older: bool) -> (String, bool) {
+        let page = |after: Option<String>| {
+            let mut ids = Vec::from(["a", "b", "c", "d", "e"].map(String::from));
+            ids.retain(|id| is_older || after.as_ref().is_none_or(|after| id > after));
+            let more = ids.len() > 2;
+            let page = ids.into_iter().take(2).map(|id| Transaction { id, ..Default::default() });
+            std::future::ready(Ok(TransactionList { transactions: page.collect(), more }))
+        };
+        let listed = block_on(join_pages(page)).unwrap();
+        (listed.transactions.into_iter().map(|it| it.id).collect(), listed.more)
+    }
+
+    #[test]
+    fn a_list_has_all_pages_or_says_that_an_older_node_has_cut_it() {
+        assert_eq!(joined(false), ("abcde".to_owned(), false));
+        assert_eq!(joined(true), ("ab".to_owned(), true));
+    }
 }

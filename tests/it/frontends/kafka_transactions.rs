@@ -364,3 +364,35 @@ fn a_commit_that_a_partition_holds_up_is_explained_and_ends_when_its_topic_is_de
     until_ok("it is committed", || producer.end(&mut client, true));
     assert_eq!(settled(&cluster, "log"), Some(vec!["x".into()]));
 }
+
+#[test]
+fn every_node_continues_the_list_of_transactions_after_an_id() {
+    simulate(|| {
+        let cluster = Cluster::start(3);
+        for name in ["a", "b", "c", "d", "e"] {
+            Producer::start(cluster.node(1).kafka_addr(), name, 600_000);
+        }
+        let request = pb::ListTransactionsRequest { after: Some("b".into()), ..Default::default() };
+        for node in 1..=3 {
+            let list =
+                || block_on(cluster.client(node).transactions().list_transactions(request.clone()));
+            let listed = until_ok("the node lists the ids", list);
+            let ids: String = listed.transactions.iter().map(|it| it.id.as_str()).collect();
+            assert_eq!((ids.as_str(), listed.more), ("cde", false));
+        }
+    });
+}
+
+#[test]
+fn a_transactional_id_that_is_too_long_is_explained() {
+    let (cluster, mut client, _) = one_node(true);
+    let name: &'static str = "x".repeat(1025).leak();
+    until("the id is rejected", || {
+        Producer::init(&mut client, name, 600_000).err() == Some(Code::InvalidRequest)
+    });
+    let address = cluster.node(1).rpc_addr().to_string();
+    until("it is explained", || {
+        let explained = run(&["explain", "node", "--addr", &address], b"");
+        String::from_utf8_lossy(&explained.stdout).contains("1024 bytes, and this one has 1025")
+    });
+}

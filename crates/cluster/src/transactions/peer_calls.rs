@@ -116,6 +116,7 @@ impl RemoteNodeClient<'_> {
             states: filter.phases.iter().map(|phase| phase.name().to_owned()).collect(),
             producer_ids: filter.producers.clone(),
             coordinator: Some(partition),
+            after: filter.after.clone(),
         };
         let response = self.links.call_idempotent(
             &self.address,

@@ -44,7 +44,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The partition count of the internal topic. It never changes, because it determines which partition an id maps to.
-pub const PARTITIONS: u32 = 8;
+pub const PARTITIONS: u32 = duramen_api::transactions::COORDINATORS;
 /// The name of the transaction service. It identifies the internal topic that stores the coordinators' state.
 pub const SERVICE: &str = duramen_metadata::cluster::TRANSACTIONS_SERVICE;
 
@@ -272,7 +272,9 @@ impl TransactionCoordinatorState {
 
     fn list(&self, filter: &TransactionFilter, now: Timestamp) -> Vec<TransactionDescription> {
         let only = filter.id.as_deref().map_or(Bound::Unbounded, Bound::Included);
-        let found = self.entries.range::<str, _>((only, only)).filter(|(_, entry)| {
+        let after = filter.after.as_deref().filter(|_| filter.id.is_none());
+        let start = after.map_or(only, Bound::Excluded);
+        let found = self.entries.range::<str, _>((start, only)).filter(|(_, entry)| {
             let is_its = |id: &i64| [entry.producer.id, entry.marker_producer.id].contains(id);
             (filter.phases.is_empty() || filter.phases.contains(&entry.phase))
                 && (filter.producers.is_empty() || filter.producers.iter().any(is_its))

@@ -8022,6 +8022,9 @@ pub struct ListTransactionsRequest {
     /// Only used between nodes: queries the coordinator of this partition of the internal transaction topic.
     #[prost(uint32, optional, tag = "4")]
     pub coordinator: ::core::option::Option<u32>,
+    /// Only ids that sort after this one. A node of version 0.5 ignores this field.
+    #[prost(string, optional, tag = "5")]
+    pub after: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -8029,7 +8032,8 @@ pub struct TransactionList {
     /// At most 10,000.
     #[prost(message, repeated, tag = "1")]
     pub transactions: ::prost::alloc::vec::Vec<Transaction>,
-    /// True if more ids match than were returned.
+    /// True if more ids may match: pass the last id as `after` to get them. Stop if that returns no later id, because a
+    /// node of version 0.5 has then cut the list.
     #[prost(bool, tag = "2")]
     pub more: bool,
 }

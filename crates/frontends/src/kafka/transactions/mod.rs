@@ -192,6 +192,12 @@ impl KafkaSession {
                 self.app.late_end_txn.note_rejection(id, &self.client, self.peer);
                 *self.producers.number_mut(producer.id) = number;
             }
+            // The response has no message, so only the node can tell the cause.
+            Err(error @ TransactionError::InvalidId) => {
+                if let Some(log) = &self.app.invalid_requests {
+                    log.note(self.peer, &format!("{error}, and this one has {}", id.len()));
+                }
+            }
             Err(error) => self.audit_rejection(id, error),
             Ok(_) => {}
         }
