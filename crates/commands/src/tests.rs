@@ -121,6 +121,23 @@ fn a_removed_node_has_no_role_in_the_controllers_group() {
 }
 
 #[test]
+fn the_table_of_nodes_shows_few_removed_nodes_and_counts_the_rest() {
+    let node = |id: u32| NodeStatus {
+        id,
+        name: format!("n{id}"),
+        state: if id == 1 { "active" } else { "removed" }.into(),
+        replicas: u32::from(id == 7),
+        ..Default::default()
+    };
+    let nodes: Vec<_> = (1..=300).map(node).collect();
+    let table = cluster::nodes_table(&nodes);
+    let first_words: Vec<_> = table.lines().filter_map(|line| line.split(' ').next()).collect();
+    assert_eq!(first_words, ["NAME", "n1", "n7", "n296", "n297", "n298", "n299", "n300", "293"]);
+    assert!(table.ends_with("more removed nodes are not shown; --json lists all\n"), "{table}");
+    assert!(!cluster::nodes_table(&nodes[..7]).contains("not shown"));
+}
+
+#[test]
 fn a_lost_connection_without_an_address_leaves_no_hole_in_the_message() {
     let lost = ClientError::Lost { address: String::new(), source: "it has ended".into() };
     assert_eq!(admin_failure(lost).error, "the connection to the cluster was lost");

@@ -20,7 +20,11 @@ use duramen_client::wire::pb::duramen::v1::{
     ClusterStatus, ClusterStatusRequest, ListTopicsResponse, NodeStatus,
 };
 use health::{ClusterHealthArgs, ClusterHealthSummary};
+use std::collections::BTreeSet;
 use std::fmt::Write;
+
+/// The number of removed nodes that a table shows, besides those that still have replicas.
+const REMOVED_SHOWN_MAX: usize = 5;
 
 /// Arguments of `duramen cluster`.
 #[derive(Debug, Args)]
@@ -143,7 +147,10 @@ pub(crate) fn nodes_table(nodes: &[NodeStatus]) -> String {
         "PROGRESS",
     ];
     let mut rows = vec![heads.map(String::from).to_vec()];
-    for node in nodes {
+    // The cluster does not record when it removed a node, so the nodes that joined first are left out.
+    let gone = nodes.iter().filter(|node| node.state == "removed" && node.replicas == 0);
+    let left_out: BTreeSet<u32> = gone.rev().skip(REMOVED_SHOWN_MAX).map(|node| node.id).collect();
+    for node in nodes.iter().filter(|node| !left_out.contains(&node.id)) {
         // Nodes tell each other their Kafka addresses in labels, which only the JSON shows.
         let own =
             node.labels.iter().filter(|(key, _)| !["kafka", "kafka_advertised"].contains(&&***key));
@@ -168,5 +175,10 @@ pub(crate) fn nodes_table(nodes: &[NodeStatus]) -> String {
             node.progress.clone(),
         ]);
     }
-    align(&rows)
+    let note = match left_out.len() {
+        0 => String::new(),
+        1 => "1 more removed node is not shown; --json lists all\n".to_owned(),
+        count => format!("{count} more removed nodes are not shown; --json lists all\n"),
+    };
+    align(&rows) + note.as_str()
 }
