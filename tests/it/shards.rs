@@ -287,6 +287,48 @@ fn start_cluster() -> Cluster {
     Cluster::start_with(3, |settings| settings.node.shards = Some(4))
 }
 
+/// Waits until the node closes one of these connections, and returns the others.
+fn until_one_closes(mut clients: Vec<KafkaClient>, wait_max: Duration) -> Vec<KafkaClient> {
+    let closed = clients.iter_mut().map(|client| Box::pin(client.is_closed()));
+    let first = async { timeout(wait_max, select_all(closed)).await.map(|it| (it.0, it.1)) };
+    let (is_closed, at) = block_on(first).expect("a closed connection");
+    assert!(is_closed);
+    clients.remove(at);
+    clients
+}
+
+#[test]
+fn a_blocked_shard_loses_its_connections_before_it_is_replaced_but_not_in_a_short_pause() {
+    const PAUSE: Duration = Duration::from_millis(1500);
+    simulate(|| {
+        let node = start(|settings| settings.supervision.hang_after = FOR_EVER);
+        let mut clients = connect_to_each(&node);
+        node.inject("shard-2", Fault::Hang(PAUSE));
+        sleep(2 * PAUSE); // simulated time
+        block_on(join_all(clients.iter_mut().map(versions)));
+
+        node.inject("shard-2", Fault::Hang(4 * PAUSE));
+        let mut others = until_one_closes(clients, 3 * PAUSE);
+        block_on(join_all(others.iter_mut().map(versions)));
+    });
+}
+
+#[test]
+fn the_blocked_thread_that_accepts_connections_loses_its_own_in_a_cluster() {
+    const HANG: Duration = Duration::from_secs(8);
+    simulate(|| {
+        let cluster = Cluster::start_with(3, |settings| {
+            settings.node.shards = Some(2);
+            settings.supervision.hang_after = FOR_EVER;
+        });
+        cluster.until_settled();
+        let node = cluster.node(1);
+        let clients = (0..16).map(|_| connect(node)).collect();
+        node.inject("frontends/kafka", Fault::Hang(HANG));
+        until_one_closes(clients, HANG / 2);
+    });
+}
+
 #[test]
 fn each_replicator_runs_on_another_shard() {
     simulate(|| {

@@ -264,6 +264,21 @@ impl ConnectionTable {
         self.close_if(|entry| entry.lease.as_ref().is_some_and(|it| it.has_ended()));
     }
 
+    /// Closes the connections on a shard thread that is blocked.
+    pub fn close_on(&mut self, thread: &Arc<RegisteredShardRuntime>) {
+        let before = self.open.len();
+        self.close_if(|entry| match &entry.lease {
+            _ if entry.slot.is_closed() => false,
+            Some(lease) => Arc::ptr_eq(lease, thread),
+            None => thread.is_acceptor(),
+        });
+        let closed = before - self.open.len();
+        if closed > 0 {
+            warn!(self.logger, "a shard thread is blocked: its connections were closed, so that their clients reconnect";
+                "connections" => closed);
+        }
+    }
+
     /// Closes the connections on all threads.
     pub fn close_all(&mut self) {
         self.close_if(|_| true);

@@ -274,6 +274,7 @@ impl Listener {
         let table = self.counters.table.take_over(table, ConnectionTable::close_all);
         let mut open = ActiveConnections { connections: JoinSet::new(), table, has_evicted: false };
         let shards = self.counters.shards.get().cloned().unwrap_or_default();
+        shards.register_table(&open.table);
         let mut assignments = FuturesUnordered::new();
         let mut ended = shards.watch_lease_ends();
         let serve = move |admitted| Box::pin(serve(admitted)) as ConnectionFuture;

@@ -2,10 +2,12 @@
 //! shard 0. Every other shard registers its runtime with the pool for as long as its actor is running, and that
 //! registration is called a lease. A connection never moves to another shard.
 
+use super::connections::ConnectionTable;
 use duramen_model::Chance;
+use parking_lot::Mutex;
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -25,6 +27,8 @@ pub struct ShardThreadPool {
     start: Box<dyn Fn(usize) + Send + Sync>,
     /// Notifies the listeners when a shard thread's runtime is removed from the pool.
     lease_ended: watch::Sender<()>,
+    /// The connection tables of the listeners. They are used directly, because the listeners' own thread may hang.
+    tables: Mutex<Vec<Weak<Mutex<ConnectionTable>>>>,
     seed_counter: AtomicU64,
 }
 
@@ -43,7 +47,7 @@ pub(super) struct RegisteredShardRuntime {
     connections: AtomicUsize,
     /// The time at which the shard thread stopped responding. It is set only once the thread has been unresponsive for
     /// longer than [`RESPONSE_TIMEOUT`].
-    unresponsive_since: parking_lot::Mutex<Option<Instant>>,
+    unresponsive_since: Mutex<Option<Instant>>,
     has_ended: AtomicBool,
 }
 
@@ -84,6 +88,7 @@ impl ShardThreadPool {
             outgoing: (0..count.max(1)).map(|_| AtomicUsize::new(0)).collect(),
             start,
             lease_ended: ended,
+            tables: Mutex::default(),
             seed_counter: AtomicU64::new(0),
         }
     }
@@ -122,6 +127,26 @@ impl ShardThreadPool {
         };
         let of = |number| self.lease(number).map(read).unwrap_or_default();
         (0..=self.others.len()).map(of).collect()
+    }
+
+    /// Closes the connections on a shard thread that is blocked, so that their clients need not wait for its replacement.
+    ///
+    /// # Panics
+    /// Panics if `number` is out of range.
+    pub fn close_connections(&self, number: usize) {
+        let Some(thread) = self.lease(number) else { return };
+        let tables: Vec<_> = self.tables.lock().iter().filter_map(Weak::upgrade).collect();
+        // Never wait for a table's lock, because the blocked thread may hold it.
+        for mut table in tables.iter().filter_map(|table| table.try_lock()) {
+            table.close_on(&thread);
+        }
+    }
+
+    /// Lets [`ShardThreadPool::close_connections`] reach a listener's connections, for as long as the listener exists.
+    pub(super) fn register_table(&self, table: &Arc<Mutex<ConnectionTable>>) {
+        let mut tables = self.tables.lock();
+        tables.retain(|table| table.strong_count() > 0);
+        tables.push(Arc::downgrade(table));
     }
 
     /// Assigns a new connection to the only shard thread, without waiting. Returns `None` if there are several threads.
@@ -219,6 +244,10 @@ impl fmt::Debug for ShardThreadPool {
 impl RegisteredShardRuntime {
     pub fn has_ended(&self) -> bool {
         self.has_ended.load(Ordering::Acquire)
+    }
+
+    pub fn is_acceptor(&self) -> bool {
+        self.runtime.is_none()
     }
 
     pub fn is_unresponsive(&self) -> bool {

@@ -17,6 +17,9 @@ pub struct ShardProbe {
     /// The thread's count of actor polls at the last check.
     polls: u64,
     slow_thread: SlowThreadDetector,
+    /// Like `stalled_since`, but computing or waiting for a CPU also counts as progress, however long it takes.
+    blocked_since: Duration,
+    runnable_thread: SlowThreadDetector,
 }
 
 impl ShardProbe {
@@ -28,7 +31,7 @@ impl ShardProbe {
         let Some((thread, signal)) = shard.running() else { return false };
         let polls = shard.polls().load(Ordering::Acquire);
         if signal.begin_probe() {
-            *self = Self { stalled_since: now, polls, ..Self::default() };
+            *self = Self { stalled_since: now, blocked_since: now, polls, ..Self::default() };
             thread.spawn_fn(move || signal.respond());
             return false;
         }
@@ -38,13 +41,22 @@ impl ShardProbe {
             self.slow_thread = SlowThreadDetector::default();
         }
         let cpu_time_max = timeout * BUSY_FACTOR;
-        let is_slow = self.slow_thread.check(shard, cpu_time_max, &mut ThreadSamples::default());
+        let mut samples = ThreadSamples::default();
+        let is_slow = self.slow_thread.check(shard, cpu_time_max, &mut samples);
+        if self.runnable_thread.check(shard, Duration::MAX, &mut samples) || has_progressed {
+            self.blocked_since = now;
+        }
         let waited = now.saturating_sub(self.stalled_since);
         if waited >= timeout && !is_slow {
             signal.mark_hung();
         }
         self.is_overdue = !has_progressed && waited < timeout;
         signal.is_raised()
+    }
+
+    /// Returns for how long a thread that hangs has neither run nor waited for a CPU.
+    pub fn blocked_for(&self, now: Duration) -> Duration {
+        now.saturating_sub(self.blocked_since)
     }
 
     /// Returns whether the last check found the thread stalled, but not yet for the whole timeout.

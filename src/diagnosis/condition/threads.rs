@@ -14,6 +14,9 @@ const BLOCKED_AFTER_MIN: Duration = super::MEASURE_INTERVAL.saturating_mul(2);
 const RECHECK_AFTER: Duration = Duration::from_millis(100);
 /// Roughly how long a thread has already hung when its probe is sent. Followers count that time too.
 const HUNG_BEFORE_PROBE: Duration = super::MEASURE_INTERVAL.saturating_sub(RECHECK_AFTER);
+/// A blocked thread's connections are closed after this many election timeouts. Its partitions have new leaders by
+/// then, and a short pause disconnects nobody.
+const TIMEOUTS_UNTIL_DISCONNECT: u32 = 4;
 
 /// The duties of the node whose thread is blocked.
 #[derive(Debug, Default)]
@@ -71,9 +74,16 @@ impl ShardProbes {
         };
         let replicators = shards.replicator_shards();
         for (number, shard) in shards.iter().enumerate() {
-            if self.latest.entry(number).or_default().check(shard, timeout, now) {
+            let probe = self.latest.entry(number).or_default();
+            if probe.check(shard, timeout, now) {
                 blocked.serving |= number == 0 && !replicators.is_empty();
                 blocked.replication |= number != 0 && replicators.contains(&number);
+                // Without thread 0, only another node can accept the clients again.
+                let can_reconnect = number != 0 || !replicators.is_empty();
+                let disconnect_after = self.blocked_after * TIMEOUTS_UNTIL_DISCONNECT;
+                if can_reconnect && !is_starved && probe.blocked_for(now) >= disconnect_after {
+                    shards.view.pool.close_connections(number);
+                }
             }
         }
         blocked
