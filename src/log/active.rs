@@ -45,6 +45,8 @@ pub(super) struct ActiveSegment {
     /// Whether the file may have been truncated since its last sync. If so, a power cut could bring removed frames
     /// back.
     pub has_unsynced_truncation: bool,
+    /// Whether the index on disk may hold entries for frames that a truncation, a crash or a full disk has removed.
+    pub may_have_stale_index: bool,
 }
 
 impl ActiveSegment {
@@ -60,6 +62,7 @@ impl ActiveSegment {
             zero_step_bytes: ZERO_STEP_BYTES,
             created_at: since,
             has_unsynced_truncation: false,
+            may_have_stale_index: true,
         }
     }
 

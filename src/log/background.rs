@@ -16,7 +16,12 @@ use super::segment::Segment;
 use super::space::SpaceAccount;
 use duramen_hooks::coverage_point;
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
+
+/// The maximum number of sealed segments that one checkpoint syncs, because a truncation or a shutdown waits for them.
+/// Only small segments fill faster than that, and recovery scans those quickly.
+const SEALS_PER_CHECKPOINT_MAX: usize = 4;
 
 /// A sync of the active segment that has yet to run.
 pub struct SegmentSync {
@@ -41,6 +46,8 @@ pub struct CheckpointWrite {
     disk: Arc<dyn Disk>,
     directory: PathBuf,
     index: Arc<SegmentIndex>,
+    /// The newest sealed segments whose trims and indexes are not synced yet.
+    sealed: Vec<Arc<Segment>>,
     /// The new content of the checkpoint file, or `None` if it is unchanged.
     content: Option<LogRecoveryCheckpoint>,
     write: Arc<CancellableWrite>,
@@ -93,6 +100,7 @@ impl CheckpointWrite {
     /// Blocks on disk I/O. [`Log::finish_checkpoint`] returns the outcome.
     pub fn run(self) {
         self.write.run(|| {
+            self.sealed.iter().try_for_each(|segment| sync_seal(segment))?;
             // Recovery can start at the checkpoint's position only if the index up to there is on disk.
             self.index.sync().map_err(|source| sync_failed(&self.index.path, source))?;
             match &self.content {
@@ -101,6 +109,21 @@ impl CheckpointWrite {
             }
         });
     }
+}
+
+/// Syncs the files of a sealed segment, so that recovery need not scan it after a power cut.
+///
+/// This does not go through [`LogHealth::sync_store`], where appends would wait for it. The segment's frames are already
+/// durable, and whatever reopens or removes the segment cancels the checkpoint first.
+fn sync_seal(segment: &Segment) -> Result<(), LogError> {
+    // If the cache has closed a file and cannot reopen it, the next checkpoint tries again.
+    let (Ok(index), Ok(store)) = (segment.open_index(), segment.open_store()) else {
+        return Ok(());
+    };
+    index.sync().map_err(|source| sync_failed(&index.path, source))?;
+    store.sync_data().map_err(|source| sync_failed(&segment.path, source))?;
+    segment.has_unsynced_seal.store(false, Ordering::Relaxed);
+    Ok(())
 }
 
 impl Log {
@@ -214,11 +237,15 @@ impl Log {
             is_resetting: false,
             time_index: times.unwrap_or_default(),
         };
+        let segments = self.view.segments.load_full();
+        let unsynced =
+            segments.iter().filter(|segment| segment.has_unsynced_seal.load(Ordering::Relaxed));
         let write = CancellableWrite::new(self);
         let checkpoint = CheckpointWrite {
             disk: Arc::clone(&self.disk),
             directory: self.directory.clone(),
             index,
+            sealed: unsynced.rev().take(SEALS_PER_CHECKPOINT_MAX).cloned().collect(),
             content: (content != self.persisted).then(|| content.clone()),
             write: Arc::clone(&write),
         };

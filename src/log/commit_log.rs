@@ -248,6 +248,7 @@ impl Log {
             Ok(()) => Ok(appended),
             Err(error) if error.is_disk_full() => {
                 self.space.forget();
+                self.active.may_have_stale_index = true;
                 // Some entries were written before the disk filled up. Remove them, because an append is all or
                 // nothing.
                 if self.last_index() > last {

@@ -201,14 +201,20 @@ impl SegmentIndex {
         self.map.load().rest()
     }
 
-    /// Flushes and syncs the index, and shrinks its file to `count` entries. If readers may still access later entries,
-    /// the file keeps its size until the log is next opened.
-    pub fn seal(&self, count: u64) -> io::Result<()> {
+    /// Flushes the index, and shrinks its file to `count` entries. If readers may still access later entries, the file
+    /// keeps its size until the log is next opened.
+    pub fn trim(&self, count: u64) -> io::Result<()> {
         self.flush()?;
         if self.may_trim {
             self.file.set_len(count * INDEX_ENTRY_BYTES as u64)?;
         }
-        self.file.sync_data()
+        Ok(())
+    }
+
+    /// Like [`SegmentIndex::trim`], but also syncs the file.
+    pub fn seal(&self, count: u64) -> io::Result<()> {
+        self.trim(count)?;
+        self.sync()
     }
 }
 

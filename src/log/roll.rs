@@ -3,6 +3,9 @@
 //! A roll syncs the old data file, creates the new files, and syncs the directory. Only then does it trim the old files
 //! and continue writing. A segment with a successor is therefore known to be synced, and a crash between any two steps
 //! leaves a log that recovery can read.
+//!
+//! The trims and the old index are left for a checkpoint to sync. If a power cut comes first, recovery finds that the
+//! index does not match the data file, and rebuilds it.
 
 use super::active::ActiveSegment;
 use super::commit_log::{Log, sync_failed, write_failed};
@@ -80,18 +83,23 @@ impl Log {
         Ok(())
     }
 
-    /// Trims the unused space from the old segment's files. Disk-full errors are ignored, because untrimmed files only
-    /// make the next recovery slower.
+    /// Trims the unused space from the old segment's files. Disk-full errors are ignored and the trims are not synced,
+    /// because untrimmed files only make the next recovery slower.
     fn seal_active(&mut self) -> Result<(), LogError> {
         let store = self.written_store()?;
-        let ActiveSegment { segment: old, index, .. } = &self.active;
+        let ActiveSegment { segment: old, index, may_have_stale_index, .. } = &self.active;
         let extent = old.extent();
-        ignore_disk_full(index.seal(extent.entries))
-            .map_err(|source| write_failed("trim", &index.path, source))?;
+        // Recovery notices the zeros that a lost write leaves in an index, but it could accept stale entries.
+        let trimmed = if *may_have_stale_index {
+            index.seal(extent.entries)
+        } else {
+            index.trim(extent.entries)
+        };
+        ignore_disk_full(trimmed).map_err(|source| write_failed("trim", &index.path, source))?;
         ignore_disk_full(store.set_len(extent.bytes))
             .map_err(|source| write_failed("trim", &old.path, source))?;
-        self.write_times(old)?;
-        self.health.sync_store(store.as_ref(), &old.path)
+        old.has_unsynced_seal.store(true, Ordering::Relaxed);
+        self.write_times(old)
     }
 
     /// Saves the time indexes that were rebuilt in memory, so that they need not be rebuilt again after a restart.
@@ -147,5 +155,7 @@ pub(super) fn create(
     let store: StoreFile = (path, file);
     let segment =
         Segment::new(disk, start.base, start.first_index, store, index, Some(times), extent);
-    Ok(ActiveSegment::new(Arc::new(segment), zeroed_bytes, start.created_at))
+    let mut active = ActiveSegment::new(Arc::new(segment), zeroed_bytes, start.created_at);
+    active.may_have_stale_index = false;
+    Ok(active)
 }

@@ -82,6 +82,8 @@ pub(super) struct Segment {
     pub is_index_suspect: AtomicBool,
     /// Whether the time index was rebuilt in memory and has not been saved to its file yet.
     pub has_unsaved_time_index: AtomicBool,
+    /// Whether a roll has trimmed the segment's files, and no checkpoint has synced them yet.
+    pub has_unsynced_seal: AtomicBool,
     pub read_ends: ReadPositionCache,
     published: AtomicSegmentEndPosition,
 }
@@ -155,6 +157,7 @@ impl Segment {
             time_index: cell,
             is_index_suspect: AtomicBool::new(false),
             has_unsaved_time_index: AtomicBool::new(false),
+            has_unsynced_seal: AtomicBool::new(false),
             read_ends: ReadPositionCache::default(),
             published: AtomicSegmentEndPosition::new(extent),
         }

@@ -24,8 +24,12 @@ use duramen_model::{Offset, RaftIndex, Timestamp};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// The maximum number of segments whose files are deleted while appends wait.
 const REMOVED_AT_ONCE_MAX: usize = 16;
+
+/// Returns the maximum number of segments, or of cold files, that are deleted while appends wait.
+pub(super) fn removed_at_once_max() -> usize {
+    knob!("retention.removed-at-once", REMOVED_AT_ONCE_MAX, [1])
+}
 
 /// What one run of retention goes by, besides the log's limits.
 #[derive(Debug, Clone, Copy)]
@@ -322,7 +326,7 @@ impl Log {
         removed.bytes = gone.iter().map(|segment| segment.extent().bytes).sum();
         let mut now = gone.to_vec();
         if let Some(deferred) = &mut self.deferred_removals {
-            let count = knob!("retention.removed-at-once", REMOVED_AT_ONCE_MAX, [1]);
+            let count = removed_at_once_max();
             deferred.extend(now.drain(count.min(now.len())..));
         }
         self.removal_of(now).run(|| true)?;

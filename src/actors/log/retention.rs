@@ -13,6 +13,7 @@ use duramen_log::{LogError, Priority, Removed, RetentionInputs};
 use duramen_model::{Disposition, Offset, with_causes};
 use duramen_observe::Wait;
 use slog::{info, warn};
+use std::sync::Arc;
 
 /// If a service needs none of the records in its log, and there are at least this many, housekeeping also removes the
 /// open segment. Otherwise the node would read those records again at each startup.
@@ -35,11 +36,7 @@ impl OpenLogWithJobState {
         {
             self.log.defer_removals();
             let target = self.remove_old(removal);
-            if let Some(files) = self.log.take_deferred_removal() {
-                self.run_in_background(Work::Checkpoint, |worker| {
-                    files.run(|| !worker.reports.is_actor_stopped())
-                });
-            }
+            self.begin_deferred_removals();
             done.retention_target = target?;
             done.closing_times.clone_from(&self.closing_times);
         } else {
@@ -60,6 +57,20 @@ impl OpenLogWithJobState {
             .log
             .complete(Report::RetentionDone(RetentionDone { first_index, is_table_unsaved }, done));
         Ok(())
+    }
+
+    /// Deletes the remaining files of a large removal beside the log's jobs.
+    fn begin_deferred_removals(&mut self) {
+        let segments = self.log.take_deferred_removal();
+        if segments.is_none() && !self.cold.store.has_deferred_removals() {
+            return;
+        }
+        let cold = Arc::clone(&self.cold.store);
+        self.run_in_background(Work::Checkpoint, move |worker| {
+            let is_wanted = || !worker.reports.is_actor_stopped();
+            cold.run_deferred_removals(is_wanted)?;
+            segments.map_or(Ok(()), |segments| segments.run(is_wanted))
+        });
     }
 
     /// Removes old records. Retention keeps them until the object store has them, or until their removal is approved.

@@ -49,14 +49,17 @@ impl ColdFileStore {
         Ok(read.map(|read| read.share(0..bytes as usize)).unwrap_or_default())
     }
 
-    /// Returns the cold files in `list` that this replica lacks, judging only by file name. Blocks on disk I/O.
+    /// Returns the cold files in `list` that this replica lacks, judging only by file name. A file that waits to be
+    /// deleted counts as missing. Blocks on disk I/O.
     ///
     /// # Errors
     /// When the directory cannot be read.
     pub fn missing(&self, list: &ColdList) -> Result<Vec<ColdFile>, LogError> {
         let mut missing = list.files.clone();
         if !missing.is_empty() {
-            let names = names(self.disk.as_ref(), &self.directory)?;
+            let deferred = self.deferred_removals.lock();
+            let mut names = names(self.disk.as_ref(), &self.directory)?;
+            names.retain(|name| !deferred.contains(name));
             missing.retain(|file| names.binary_search(&file.name()).is_err());
         }
         Ok(missing)
@@ -94,6 +97,8 @@ impl ColdFileStore {
     /// [`LogError::WriteFailed`], [`LogError::ReadFailed`].
     pub fn discard_copies(&self, wanted: &ColdList) -> Result<(), LogError> {
         let _changing = self.directory_lock.lock();
+        // Each of these files is either wanted again, or removed below.
+        self.deferred_removals.lock().clear();
         let disk = self.disk.as_ref();
         let view = self.view();
         let kept: Vec<String> =

@@ -10,11 +10,13 @@ use super::{
 };
 use crate::commit_log::{sync_failed, write_failed};
 use crate::disk::{Disk, OpenFileQueue, cold_file_queue};
+use crate::trim::removed_at_once_max;
 use crate::{LogError, Priority, ReadMode, ReadOutcome, SpaceAccount};
 use arc_swap::ArcSwap;
 use duramen_hooks::coverage_point;
 use duramen_model::{Offset, Timestamp};
 use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -32,6 +34,9 @@ pub struct ColdFileStore {
     open_files: Arc<OpenFileQueue>,
     /// A lock that is held while file names in the directory change. Readers never take it.
     pub(super) directory_lock: Mutex<()>,
+    /// The names of the unlisted files that wait to be deleted. A snapshot can list such a name again, so these files
+    /// count as missing, and whatever brings one back takes it out of this set. Lock this after `directory_lock`.
+    pub(super) deferred_removals: Mutex<BTreeSet<String>>,
 }
 
 /// A new list of cold files that is not applied yet, with the file that it adds. Dropping the change removes that file.
@@ -69,8 +74,15 @@ impl ColdFileStore {
         let space = Arc::new(SpaceAccount::new(Arc::clone(&disk), directory, 0));
         let directory = directory.to_owned();
         let open_files = cold_file_queue(disk.as_ref());
-        let store =
-            Self { disk, directory, space, view, open_files, directory_lock: Mutex::new(()) };
+        let store = Self {
+            disk,
+            directory,
+            space,
+            view,
+            open_files,
+            directory_lock: Mutex::new(()),
+            deferred_removals: Mutex::default(),
+        };
         store.reload()?;
         Ok(store)
     }
@@ -114,7 +126,7 @@ impl ColdFileStore {
     }
 
     /// Applies `change`: durably replaces the list of cold files, and then removes the files that are no longer listed.
-    /// Blocks on disk I/O.
+    /// If they are many, most are left to [`ColdFileStore::run_deferred_removals`]. Blocks on disk I/O.
     ///
     /// Returns false and does nothing if the change is stale. That is the case if the list was replaced after the
     /// change was prepared, or if retention has moved `log_start` past records that the change would bring back.
@@ -147,9 +159,37 @@ impl ColdFileStore {
         written?;
         coverage_point!("cold.list-replaced");
         let new = self.publish(list, &old.files);
-        for gone in old.files.iter().filter(|listed| find(&new.files, &listed.file).is_none()) {
-            remove(disk, &gone.path)?;
+        let mut gone = old.files.iter().filter(|listed| find(&new.files, &listed.file).is_none());
+        for listed in gone.by_ref().take(removed_at_once_max()) {
+            remove(disk, &listed.path)?;
         }
+        self.deferred_removals.lock().extend(gone.map(|listed| listed.file.name()));
+        Ok(true)
+    }
+
+    /// Returns whether [`ColdFileStore::switch`] has left files to delete. Blocks while one is being deleted.
+    pub fn has_deferred_removals(&self) -> bool {
+        !self.deferred_removals.lock().is_empty()
+    }
+
+    /// Deletes the files that [`ColdFileStore::switch`] has left, for as long as `is_wanted` holds. If that is cut short,
+    /// [`ColdFileStore::open`] completes it. Any thread may call this, and it blocks on disk I/O.
+    ///
+    /// # Errors
+    /// [`LogError::WriteFailed`].
+    pub fn run_deferred_removals(&self, is_wanted: impl Fn() -> bool) -> Result<(), LogError> {
+        while is_wanted() && self.remove_next_deferred()? {
+            self.space.note_removal();
+        }
+        Ok(())
+    }
+
+    /// Returns false if no file is left. Holds both locks until the file is gone, so that it never counts as present.
+    fn remove_next_deferred(&self) -> Result<bool, LogError> {
+        let _guard = self.directory_lock.lock();
+        let mut deferred = self.deferred_removals.lock();
+        let Some(name) = deferred.pop_first() else { return Ok(false) };
+        remove(self.disk.as_ref(), &self.directory.join(name))?;
         Ok(true)
     }
 
@@ -212,6 +252,7 @@ impl ColdFileStore {
         }
         let renamed = self.disk.rename(from, &self.directory.join(file.name()));
         renamed.map_err(|source| super::write_error(self.disk.as_ref(), from, 0, source))?;
+        self.deferred_removals.lock().remove(&file.name());
         self.sync_directory()
     }
 

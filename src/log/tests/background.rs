@@ -3,7 +3,7 @@
 use super::harness::{data, directory, open, small, store_path, value};
 use crate::control::{InjectedLogBug, with_injected};
 use crate::disk::SimDisk;
-use crate::disk::sim::{CrashMode, DiskCall, Fault};
+use crate::disk::sim::{CrashMode, DiskCall, Errno, Fault};
 use crate::{Log, LogError, ResetTo};
 use duramen_model::{Offset, RaftIndex, Term};
 use std::sync::Arc;
@@ -61,6 +61,57 @@ fn a_checkpoint_covers_only_the_position_before_its_syncs() {
 #[test]
 fn a_checkpoint_stays_valid_across_a_roll() {
     assert!(survives_power_cut(|log| log.close_segment().unwrap(), false));
+}
+
+#[test]
+fn a_roll_waits_for_two_syncs_and_leaves_the_others_to_a_checkpoint() {
+    let (disk, mut log) = log_with_three_unsynced_entries();
+    let syncs = || disk.calls(DiskCall::Sync) + disk.calls(DiskCall::SyncDir);
+    let recover = |seed, mode| open(&disk.after_crash(seed, mode), &small()).unwrap().1;
+    let before = syncs();
+    log.close_segment().unwrap();
+    assert_eq!(syncs() - before, 2);
+    assert!((0..20).all(|seed| recover(seed, CrashMode::Torn).last_index == RaftIndex(3)));
+    let recovered = recover(0, CrashMode::Lost);
+    assert_eq!((recovered.last_index, recovered.rebuilt_indexes), (RaftIndex(3), 1));
+
+    log.checkpoint().unwrap();
+    assert_eq!(recover(0, CrashMode::Lost).scanned_bytes, 0);
+    let before = disk.calls_on(DiskCall::Sync, store_path(0));
+    log.checkpoint().unwrap();
+    assert_eq!(disk.calls_on(DiskCall::Sync, store_path(0)), before);
+}
+
+#[test]
+fn a_roll_syncs_an_index_that_may_hold_stale_entries() {
+    let causes: [fn(&SimDisk, &mut Log); 3] = [
+        |_, log| log.truncate_after(RaftIndex(2)).unwrap(),
+        |disk, log| *log = open(disk, &small()).unwrap().0,
+        |disk, log| {
+            disk.fail(Fault::every(DiskCall::Write).with(Errno::NoSpace).on(store_path(0)));
+            assert!(append(log).unwrap_err().is_disk_full());
+            disk.heal();
+        },
+    ];
+    for cause in causes {
+        let (disk, mut log) = log_with_three_unsynced_entries();
+        cause(&disk, &mut log);
+        let syncs = || disk.calls_on(DiskCall::Sync, store_path(0).with_extension("index"));
+        let before = syncs();
+        log.close_segment().unwrap();
+        assert_eq!(syncs() - before, 1);
+    }
+}
+
+#[test]
+fn a_failed_sync_of_a_sealed_segment_ends_the_writes_of_the_log() {
+    for file in [store_path(0), store_path(0).with_extension("index")] {
+        let (disk, mut log) = log_with_three_unsynced_entries();
+        log.close_segment().unwrap();
+        disk.fail(Fault::nth(DiskCall::Sync, 1).on(&file));
+        log.begin_checkpoint(None).unwrap().run();
+        assert!(matches!(append(&mut log), Err(LogError::Poisoned { .. })), "{file:?}");
+    }
 }
 
 #[test]

@@ -139,6 +139,7 @@ impl CompactionRunTask {
                     if !self.switch(change)? {
                         return Ok(false);
                     }
+                    session.store.run_deferred_removals(|| !session.has_stopped())?;
                 }
                 CompactionStepOutcome::Finished => return Ok(true),
                 CompactionStepOutcome::Cancelled | CompactionStepOutcome::Superseded => {

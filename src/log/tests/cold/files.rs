@@ -157,6 +157,60 @@ fn only_a_few_files_stay_open_and_a_closed_one_is_not_opened_without_blocking() 
     assert!(replica.disk.handles() <= before + 64);
 }
 
+/// Returns a replica with one cold file for each of its 40 records.
+fn with_forty_files() -> Replica {
+    let mut replica = Replica::with(&vec![plain("a=1"); 40]);
+    let rules = TopicCompactionRules { file_bytes_max: 1, ..rules(CompactionMode::DropAborted) };
+    replica.compact(&rules, NOW).unwrap();
+    assert_eq!(replica.files().len(), 40);
+    replica
+}
+
+fn remove_thirty_files(replica: &Replica) {
+    let change = replica.cold.view().remove_before(Offset(30)).unwrap();
+    assert!(replica.cold.switch(change, replica.log.log_start()).unwrap());
+}
+
+#[test]
+fn a_long_removal_of_cold_files_ends_beside_appends_or_at_the_next_start() {
+    for is_cut_short in [false, true] {
+        let mut replica = with_forty_files();
+        remove_thirty_files(&replica);
+        let names = replica.disk.list(directory()).unwrap();
+        assert_eq!(names.iter().filter(|name| name.ends_with(".cold")).count(), 40 - 16);
+        replica.append(&[plain("a=2")]).unwrap();
+        replica.cold.run_deferred_removals(|| !is_cut_short).unwrap();
+        assert_eq!(replica.cold.has_deferred_removals(), is_cut_short);
+        if is_cut_short {
+            replica = Replica::open(&replica.disk.crash(0, CrashMode::Lost)).unwrap();
+        }
+        replica.check_tidy();
+        assert_eq!((replica.start(), replica.batches(4096).len()), (Offset(30), 11));
+    }
+}
+
+#[test]
+fn a_deferred_removal_spares_the_files_that_a_snapshot_lists_again() {
+    let leader = with_forty_files();
+    let list = leader.cold.view().list().clone();
+    for is_copied_again in [false, true] {
+        let mut follower = with_forty_files();
+        remove_thirty_files(&follower);
+        assert_eq!(follower.cold.missing(&list).unwrap(), list.files[..30]);
+        if is_copied_again {
+            for file in &list.files[16..30] {
+                follower.disk.flip_bit(directory().join(file.name()), 0, 0);
+            }
+        } else {
+            follower.cold.discard_copies(&list).unwrap();
+        }
+        follower.install(&leader).unwrap();
+        follower.cold.run_deferred_removals(|| true).unwrap();
+        follower.check_tidy();
+        assert_eq!(follower.text(), leader.text());
+    }
+}
+
 #[test]
 fn tombstone_times_stay_few_and_never_expire_a_tombstone_early() {
     for seed in 0..20 {

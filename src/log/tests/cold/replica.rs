@@ -199,6 +199,7 @@ impl Replica {
                 CompactionStepOutcome::Finished => return Ok(()),
                 other => panic!("{other:?}"),
             }
+            self.cold.run_deferred_removals(|| true)?;
             self.log.release(self.cold.view().end())?;
         }
     }
