@@ -1,6 +1,7 @@
 //! Replicated services: state machines whose input is the committed records of a partition. Start with `state_machine`,
 //! which defines the `Service` trait, and `host`, which runs a service. `recovery` handles a partition that has
-//! lost its majority. Each of the other modules implements one service.
+//! lost its majority. `split_table` has the hash tables for large state. Each of the other modules implements one
+//! service.
 //!
 //! This crate is internal to duramen. Its types are stable only where the `duramen` crate's public API exposes them.
 
@@ -12,5 +13,6 @@ pub mod queue;
 pub mod recovery;
 pub mod replay_check;
 pub mod schemas;
+mod split_table;
 pub mod state_machine;
 pub mod transactions;

@@ -2,13 +2,14 @@
 //! whole state of one key, so only the newest record of each key has to be kept.
 
 use crate::memory::{LiveRecords, RoomToGrow};
+use crate::split_table::SplitTable;
 use bytes::Bytes;
 use duramen_hooks::knob;
 use duramen_model::{Offset, Record, Timestamp};
-use hashbrown::HashTable;
 use std::collections::VecDeque;
 use std::hash::RandomState;
 use std::hash::{BuildHasher, Hash};
+use std::ops::Range;
 use std::time::Duration;
 
 /// The maximum ratio of records in the log to live keys. Beyond it, the oldest live records are appended again, so that
@@ -18,6 +19,8 @@ const LOG_PER_LIVE: u64 = 4;
 /// The number of records by which the log may exceed `LOG_PER_LIVE` times the live keys. Beyond that, the oldest live
 /// records are appended again.
 const LOG_SLACK: u64 = 1_000;
+/// The number of entries that a compaction of [`LatestOffsetByKey`] visits for each new record.
+const COMPACTION_STEP_ENTRIES: usize = 16;
 
 /// A change to one key of a service's state, which is stored as one record. A value of `None` removes the key.
 ///
@@ -142,8 +145,11 @@ pub(crate) struct LatestOffsetByKey<K> {
     /// The sequence number of the first entry in `records`. Sequence numbers wrap around.
     first: u32,
     /// A hash table that maps each key to the sequence number of its newest entry in `records`.
-    by_key: HashTable<u32>,
+    by_key: SplitTable<u32>,
     hasher: RandomState,
+    /// While `records` is being compacted, the indexes of the outdated entries that lie between the compacted entries
+    /// and those that have yet to be visited.
+    gap: Option<Range<usize>>,
     next: Offset,
     /// The stored size of the live records.
     bytes: usize,
@@ -171,7 +177,7 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LatestOffsetByKey<K> {
     /// Creates the tracker for an empty log that begins at `start`.
     pub fn from(start: Offset) -> Self {
         let (records, first, by_key, hasher) = Default::default();
-        Self { records, first, by_key, hasher, next: start, bytes: 0 }
+        Self { records, first, by_key, hasher, gap: None, next: start, bytes: 0 }
     }
 
     pub fn live_records(&self) -> LiveRecords {
@@ -211,8 +217,9 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LatestOffsetByKey<K> {
         let key = K::from(key);
         let hash = hasher.hash_one(&key);
         let index = |number: &u32| number.wrapping_sub(*first) as usize;
-        if let Ok(known) = by_key.find_entry(hash, |at| records[index(at)].key == key) {
-            let outdated = &mut records[index(&known.remove().0)];
+        let hash_of = |at: &u32| hasher.hash_one(&records[index(at)].key);
+        if let Some(number) = by_key.remove(hash, |at| records[index(at)].key == key, hash_of) {
+            let outdated = &mut records[index(&number)];
             outdated.offset = OUTDATED;
             *live_bytes -= outdated.bytes as usize;
         }
@@ -223,31 +230,51 @@ impl<K: Eq + Hash + for<'a> From<&'a [u8]>> LatestOffsetByKey<K> {
             by_key.insert_unique(hash, number, |at| hasher.hash_one(&records[index(at)].key));
         }
         self.drop_outdated();
+        self.compact();
     }
 
     fn drop_outdated(&mut self) {
-        let Self { records, first, by_key, hasher, .. } = self;
+        let Self { records, first, gap, .. } = self;
         while records.front().is_some_and(|place| place.offset == OUTDATED) {
             records.pop_front();
             *first = first.wrapping_add(1);
+            if let Some(gap) = gap.as_mut() {
+                *gap = gap.start.saturating_sub(1)..gap.end.saturating_sub(1);
+            }
         }
         // Release memory after many keys have been removed.
         if records.capacity() as u64 > 8 * (records.len() as u64 + LOG_SLACK) {
             records.shrink_to(2 * records.len());
-            let hash_of =
-                |at: &u32| hasher.hash_one(&records[at.wrapping_sub(*first) as usize].key);
-            by_key.shrink_to(2 * by_key.len(), hash_of);
         }
-        // Drop all outdated entries if too many have accumulated. This is rare, because the leader normally rewrites
-        // the oldest live records before that happens.
-        if records.len() as u64 > by_key.len() as u64 * LOG_PER_LIVE + 2 * LOG_SLACK {
-            records.retain(|place| place.offset != OUTDATED);
-            *first = 0;
-            *by_key = HashTable::with_capacity(records.len());
-            let hash_of = |number: &u32| hasher.hash_one(&records[*number as usize].key);
-            for number in 0..records.len() as u32 {
-                by_key.insert_unique(hash_of(&number), number, hash_of);
+    }
+
+    /// Performs one step of a compaction, which moves the live entries to the front and then drops the others. One
+    /// begins when too many outdated entries have accumulated. This is rare, because the leader normally rewrites the
+    /// oldest live records before that happens.
+    fn compact(&mut self) {
+        let Self { records, first, by_key, hasher, gap, .. } = self;
+        let is_due = records.len() as u64 > by_key.len() as u64 * LOG_PER_LIVE + 2 * LOG_SLACK;
+        if gap.is_none() && !is_due {
+            return;
+        }
+        let Range { start: mut free, end: unvisited } = gap.take().unwrap_or_default();
+        let end = records.len().min(unvisited + COMPACTION_STEP_ENTRIES);
+        let number_of = |index: usize| first.wrapping_add(index as u32);
+        for index in unvisited..end {
+            if records[index].offset == OUTDATED {
+                continue;
             }
+            let hash = hasher.hash_one(&records[index].key);
+            if let Some(number) = by_key.find_mut(hash, |at| *at == number_of(index)) {
+                *number = number_of(free);
+            }
+            records.swap(free, index);
+            free += 1;
+        }
+        if end == records.len() {
+            records.truncate(free);
+        } else {
+            *gap = Some(free..end);
         }
     }
 
@@ -310,6 +337,36 @@ mod tests {
         assert!(live.needs_rewrite());
         note(&mut live, &["old"]);
         assert!(!live.needs_rewrite());
+    }
+
+    #[test]
+    fn outdated_entries_behind_an_old_record_are_dropped_in_small_steps() {
+        const KEYS: u64 = 2_000;
+        let key = |number: u64| Box::<[u8]>::from(number.to_be_bytes());
+        let mut chance = duramen_model::Chance::new(5);
+        let mut live = LatestOffsetByKey::<Box<[u8]>>::from(Offset(0));
+        let mut offsets = std::collections::BTreeMap::new();
+        let mut compaction_steps = 0;
+        for offset in 0..40_000_u64 {
+            // The two oldest keys hold the front. The first is written again in the middle of a compaction.
+            let number = match offset {
+                0 | 1 => offset,
+                _ if compaction_steps == 100 => 0,
+                _ => 2 + chance.below(KEYS),
+            };
+            let visited = live.gap.as_ref().map_or(0, |gap| gap.end);
+            live.track_record(Offset(offset), &key(number), Some(&b"v"[..]));
+            offsets.insert(number, Offset(offset));
+            if let Some(gap) = &live.gap {
+                assert!(gap.end <= visited + COMPACTION_STEP_ENTRIES);
+                compaction_steps += 1;
+            }
+            assert!(live.records.len() as u64 <= 6 * KEYS);
+            let queried = chance.below(KEYS);
+            assert_eq!(live.offset_of(&key(queried)), offsets.get(&queried).copied());
+        }
+        assert!(compaction_steps > 1_000, "{compaction_steps}");
+        assert_eq!(live.needed_from(), Offset(1));
     }
 
     #[test]

@@ -2,9 +2,9 @@
 
 use super::stored::StoredDeliveryFailure;
 use crate::memory::RoomToGrow;
+use crate::split_table::SplitMap;
 use duramen_api::queue::{DeliveryFailure, ERROR_BYTES_MAX, LEASE_ENDED};
 use duramen_model::Timestamp;
-use std::collections::HashMap;
 
 /// The maximum total size of the error texts in one request, in bytes, so that they fit into one event record.
 const REQUEST_ERRORS_MAX: usize = 1 << 20;
@@ -20,7 +20,7 @@ const GAP: &str = " … ";
 /// The last delivery failures of a queue shard's messages, keyed by each message's slab index.
 #[derive(Debug, Default)]
 pub(super) struct DeliveryFailures {
-    by_message: HashMap<u32, StoredDeliveryFailure>,
+    by_message: SplitMap<u32, StoredDeliveryFailure>,
     error_bytes: usize,
 }
 
@@ -41,9 +41,7 @@ impl DeliveryFailures {
     }
 
     pub fn remove(&mut self, at: u32) {
-        if !self.by_message.is_empty()
-            && let Some(failure) = self.by_message.remove(&at)
-        {
+        if let Some(failure) = self.by_message.remove(&at) {
             self.error_bytes -= failure.error.len();
         }
     }

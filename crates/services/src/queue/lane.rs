@@ -7,6 +7,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 use std::iter::from_fn;
 
+/// The maximum number of stale heap entries that one change to a message discards. A change makes at most one entry
+/// stale, so any higher number catches up.
+const DISCARDED_MAX: usize = 4;
+
 /// A lane, which holds the messages of one queue that have the same fairness key.
 #[derive(Debug)]
 pub(super) struct FairnessKeySubqueue {
@@ -52,6 +56,18 @@ impl FairnessKeySubqueue {
             self.ready.pop();
         }
         Some(next)
+    }
+
+    /// Discards a few entries from the top of the heap, if their messages are no longer ready in this lane. Otherwise
+    /// the first delivery after a failover or a purge would have to pop them all. `number` is the lane's own index.
+    pub fn discard_stale(&mut self, number: u32, messages: &Slab<InMemoryMessageState>) {
+        for _ in 0..DISCARDED_MAX {
+            let Some(&Reverse(top)) = self.ready.peek() else { return };
+            if messages.get(top.at as usize).is_some_and(|known| known.is_ready(number, top.rank)) {
+                return;
+            }
+            self.ready.pop();
+        }
     }
 }
 

@@ -12,6 +12,7 @@
 use super::changes::removal;
 use super::stored::{JobResultProducerState, StoredJobResult, StoredMessage};
 use crate::memory::RoomToGrow;
+use crate::split_table::SplitMap;
 use crate::state_machine::KeyValueUpdate;
 use bytes::{BufMut, Bytes, BytesMut};
 use duramen_api::queue::{JobResultRecord, MessageId, RESULT_BYTES_MAX, TimeOrderedUniqueId};
@@ -135,7 +136,7 @@ pub(super) struct JobResultOutbox {
     generation: u64,
     sequences: HashMap<ResultPartition, JobResultProducerState>,
     results: BTreeMap<(ResultPartition, u64), (TimeOrderedUniqueId, StoredJobResult)>,
-    result_keys: HashMap<TimeOrderedUniqueId, (ResultPartition, u64)>,
+    result_keys: SplitMap<TimeOrderedUniqueId, (ResultPartition, u64)>,
     bytes: usize,
 }
 

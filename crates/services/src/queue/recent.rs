@@ -1,9 +1,9 @@
 //! A cache of recently enqueued or read messages in their stored form, so that most deliveries need not read the log.
 
+use crate::split_table::SplitMap;
 use bytes::Bytes;
 use duramen_api::queue::TimeOrderedUniqueId;
 use duramen_model::memory::{MemoryCharge, MemoryPool};
-use std::collections::HashMap;
 use std::collections::VecDeque;
 
 /// The capacity of the cache, in bytes.
@@ -18,7 +18,7 @@ const STALE_IDS_MAX: usize = 1_000;
 
 #[derive(Debug, Default)]
 pub struct RecentMessageCache {
-    messages: HashMap<TimeOrderedUniqueId, Bytes>,
+    messages: SplitMap<TimeOrderedUniqueId, Bytes>,
     order: VecDeque<TimeOrderedUniqueId>,
     bytes: usize,
     bytes_min: usize,

@@ -9,12 +9,12 @@ use super::lane::{FairnessKeyRoundRobin, FairnessKeySubqueue, ReadyMessageHeapEn
 use super::size::ApproximateMessageSize;
 use super::stored::{MessageSchedulingFields, StoredDeliveryFailure, StoredDeliveryState as State};
 use super::unique::DeduplicationKeyIndex;
+use crate::split_table::{SplitMap, SplitTable};
 use duramen_api::queue::{
     ANSWER_BYTES_MAX, DEAD_SUFFIX, MessageStatus, PeekReadyMessagesResponse, TimeOrderedUniqueId,
 };
 use duramen_hooks::coverage_point;
 use duramen_model::Timestamp;
-use hashbrown::HashTable;
 use slab::Slab;
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -39,7 +39,7 @@ const SPARE_MESSAGES_MAX: usize = 4_096;
 const MESSAGE_BYTES: usize = 128;
 const TIMER_BYTES: usize = 32;
 const LANE_BYTES: usize = 256;
-const QUEUE_BYTES: usize = 768;
+const QUEUE_BYTES: usize = 800;
 
 /// The in-memory state of a message, without its content. All times are in microseconds since 1970.
 #[derive(Debug)]
@@ -103,7 +103,7 @@ const OFFERED_LANES_MAX: usize = 256;
 #[derive(Debug)]
 struct NamedQueueState {
     name: Arc<str>,
-    lanes: HashMap<Box<str>, u32>,
+    lanes: SplitMap<Box<str>, u32>,
     round_robin: FairnessKeyRoundRobin,
     counts: [usize; 3],
 }
@@ -113,13 +113,13 @@ struct NamedQueueState {
 #[derive(Debug, Default)]
 pub(super) struct QueueShardMessages {
     messages: Slab<InMemoryMessageState>,
-    by_id: HashTable<u32>,
+    by_id: SplitTable<u32>,
     hasher: RandomState,
     lanes: Slab<FairnessKeySubqueue>,
     /// The total length of the lanes' fairness keys, each of which is kept twice.
     lane_key_bytes: usize,
     queues: Slab<NamedQueueState>,
-    by_name: HashMap<Arc<str>, u32>,
+    by_name: SplitMap<Arc<str>, u32>,
     /// The next time at which each message's delay, lease or lifetime expires, with the message's slab index.
     timers: BTreeSet<(i64, u32)>,
     unique: DeduplicationKeyIndex,
@@ -200,9 +200,8 @@ impl QueueShardMessages {
         self.failures.remove(at);
         let message = self.messages.remove(at as usize);
         let hash = self.hasher.hash_one(message.id);
-        if let Ok(entry) = self.by_id.find_entry(hash, |known| *known == at) {
-            entry.remove();
-        }
+        let hash_of = |at: &u32| self.hasher.hash_one(self.messages[*at as usize].id);
+        self.by_id.remove(hash, |known| *known == at, hash_of);
         self.prune(message.lane);
         if self.messages.is_empty() && self.messages.capacity() > SPARE_MESSAGES_MAX {
             *self = Self::default();
@@ -217,7 +216,9 @@ impl QueueShardMessages {
         let message = &mut self.messages[at as usize];
         message.state = state;
         message.at = time;
+        let lane = message.lane;
         self.add_to_indexes(at);
+        self.lanes[lane as usize].discard_stale(lane, &self.messages);
     }
 
     /// Increments a message's count of delivery attempts, or decrements it if `counts` is false.
@@ -471,7 +472,7 @@ impl QueueShardMessages {
     pub fn ready_since(&mut self, queue: &str, now: i64) -> Option<i64> {
         let queue = &self.queues[*self.by_name.get(queue)? as usize];
         let next = |number: u32| {
-            // A follower never pops its heaps, so they can begin with the entries of messages that have gone.
+            // A heap can begin with the entries of messages that have gone.
             let lane = &mut self.lanes[number as usize];
             let next = lane.pop(number, &self.messages, now)?;
             lane.ready.push(Reverse(next));
@@ -507,7 +508,7 @@ impl QueueShardMessages {
     }
 
     pub fn has_queue(&self, queue: &str) -> bool {
-        self.by_name.contains_key(queue)
+        self.by_name.get(queue).is_some()
     }
 
     /// Returns the ready and delayed messages of `queue` whose slab indexes are within `indexes`.
@@ -552,8 +553,7 @@ impl QueueShardMessages {
         queue.counts[message.state as usize] += 1;
         if message.state == State::Ready {
             lane.ready.push(Reverse(ReadyMessageHeapEntry { rank: message.rank(), at }));
-            // Prune stale entries from the heap of ready messages. Only deliveries pop them otherwise, and a
-            // follower delivers nothing.
+            // Prune the stale entries that have piled up behind a message that stays ready.
             if lane.ready.len() > 2 * lane.messages + STALE_MAX {
                 let messages = &self.messages;
                 let number = message.lane;
@@ -577,8 +577,10 @@ impl QueueShardMessages {
     }
 
     /// Removes the lane `number` if it has no messages. If that was its queue's last lane, also removes the queue.
+    /// A lane that stays loses some of its stale heap entries.
     fn prune(&mut self, number: u32) {
         if self.lanes[number as usize].messages > 0 {
+            self.lanes[number as usize].discard_stale(number, &self.messages);
             return;
         }
         let mut lane = self.lanes.remove(number as usize);
@@ -590,5 +592,33 @@ impl QueueShardMessages {
             let queue = self.queues.remove(lane.queue as usize);
             self.by_name.remove(&queue.name);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_follower_leaves_no_stale_heap_entries_for_its_first_delivery() {
+        let mut messages = QueueShardMessages::default();
+        let mut indexes = Vec::new();
+        for number in 0..100_u8 {
+            let head = MessageSchedulingFields {
+                queue: "q".into(),
+                at: number.into(),
+                state: State::Ready.into(),
+                ..MessageSchedulingFields::default()
+            };
+            indexes.push(messages.add(TimeOrderedUniqueId([number; 12]), &head, 0));
+        }
+        for at in &indexes[..50] {
+            messages.set(*at, State::Leased, 1_000);
+        }
+        assert_eq!(messages.backlog(indexes[99]), 50);
+        for at in &indexes[50..99] {
+            messages.remove(*at);
+        }
+        assert_eq!(messages.backlog(indexes[99]), 1);
     }
 }

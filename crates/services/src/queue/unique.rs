@@ -2,9 +2,8 @@
 //! queues, so a redrive can bring several messages with the same key into one queue. The key then stays in use until
 //! the last of those messages has left the queue.
 
+use crate::split_table::SplitMap;
 use std::collections::BTreeSet;
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 use std::sync::Arc;
 
 /// A queue's name, and a unique key within that queue.
@@ -16,8 +15,8 @@ const KEY_BYTES: usize = 160;
 /// An index of the deduplication keys (unique keys) of queued messages. Messages are identified by their slab index.
 #[derive(Debug, Default)]
 pub(super) struct DeduplicationKeyIndex {
-    by_message: HashMap<u32, Key>,
-    first: HashMap<Key, u32>,
+    by_message: SplitMap<u32, Key>,
+    first: SplitMap<Key, u32>,
     others: BTreeSet<(Key, u32)>,
     text_bytes: usize,
 }
@@ -32,7 +31,8 @@ impl DeduplicationKeyIndex {
         if key.is_empty() || self.first.is_empty() {
             return None;
         }
-        self.first.get(&(queue.into(), key.into())).copied()
+        let key: (Box<str>, Box<str>) = (queue.into(), key.into());
+        self.first.get(&key).copied()
     }
 
     /// Returns the unique key of a message, or an empty string if it has none.
@@ -47,16 +47,14 @@ impl DeduplicationKeyIndex {
         self.text_bytes += queue.len() + key.len();
         let key: Key = Arc::new((queue.into(), key.into()));
         self.by_message.insert(at, Arc::clone(&key));
-        match self.first.entry(Arc::clone(&key)) {
-            Entry::Vacant(free) => drop(free.insert(at)),
-            Entry::Occupied(_) => drop(self.others.insert((key, at))),
+        if self.first.get(&key).is_some() {
+            self.others.insert((key, at));
+        } else {
+            self.first.insert(key, at);
         }
     }
 
     pub fn remove(&mut self, at: u32) {
-        if self.by_message.is_empty() {
-            return;
-        }
         let Some(key) = self.by_message.remove(&at) else { return };
         self.text_bytes -= key.0.len() + key.1.len();
         if self.others.remove(&(Arc::clone(&key), at)) {
