@@ -6,6 +6,7 @@ use duramen::log::disk::sim::SimDisk;
 use duramen::testing::{Cluster, TestNode, until, until_ok_async};
 use duramen_client::wire::pb::duramen::v1 as pb;
 use duramen_client::{ClientError, ClusterClient, ClusterOptions, JobResult, Queue};
+use duramen_observe::MessageFault;
 use duramen_ops::settings::ByteSize;
 use pb::settled_message::Verdict;
 use serde_json::{Value, json};
@@ -61,6 +62,37 @@ fn the_calls_of_foqs_work_from_an_empty_directory_and_after_a_crash() {
     assert_eq!(post(&node, "/message/dequeue", &ask).1["messages"][0]["payload"], "late");
     let nothing = json!({"namespace": id, "topic": "welcome", "timeoutSeconds": 0.05});
     assert_eq!(post(&node, "/message/dequeue", &nothing), (404, json!({"messages": []})));
+}
+
+#[test]
+fn http_lists_more_than_a_hundred_namespaces() {
+    let directory = tempfile::tempdir().unwrap();
+    let node = Binary::start(directory.path());
+    for number in 0..101 {
+        let request = json!({"name": format!("mail{number}")});
+        until("the namespace is created", || post(&node, "/ns", &request).0 == 200);
+    }
+    let listed: Value = serde_json::from_str(&node.http("GET", "/ns", "").1).unwrap();
+    assert_eq!(listed["namespaces"].as_array().unwrap().len(), 101);
+}
+
+#[test]
+fn a_purge_that_fails_after_its_first_step_says_that_it_was_interrupted() {
+    let node = TestNode::start();
+    let queue = |line: &str, input: &str| {
+        let line = format!("queue {line} --addr {}", node.rpc_addr());
+        let output = run(&line.split(' ').collect::<Vec<_>>(), input.as_bytes());
+        let text = |bytes| String::from_utf8(bytes).unwrap();
+        if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+    };
+    queue("namespace create mail", "").unwrap();
+    // One step removes 10,000 messages.
+    queue("enqueue mail/a", &"x\n".repeat(10_001)).unwrap();
+    node.on_message("node/services/mail-0", "Sweep", 2, MessageFault::Panic("injected".into()));
+    let error = queue("purge mail/a --yes", "").unwrap_err();
+    assert!(error.contains("the purge was interrupted"), "{error}");
+    let rest: Value = serde_json::from_str(&queue("purge mail/a --yes", "").unwrap()).unwrap();
+    assert_eq!(rest, json!({"messages": 1}));
 }
 
 #[test]

@@ -294,6 +294,21 @@ async fn a_shard_that_is_away_holds_up_no_other_and_is_named() {
     assert_eq!(work.take(20).await, away);
 }
 
+#[tokio::test]
+async fn a_purge_that_misses_a_shard_says_that_it_was_interrupted() {
+    let (_directory, node, mut work) = Work::start(2).await;
+    let ids = work.add_keyed(20).await;
+    let away = ids.iter().filter(|id| shard_of(id) == 1).count() as u64;
+    command(&node, "actor quarantine work/1");
+    work.stats_when(|stats| !stats.shards[1].error.is_empty()).await;
+    let output = command(&node, "queue purge work/q --yes");
+    assert!(output.contains("the purge was interrupted"), "{output}");
+    command(&node, "actor release work/1");
+    let request = pb::SweepQueueRequest { namespace: "work".into(), queue: "q".into() };
+    let rest = until_ok_async("purge", async || work.0.purge_queue(request.clone()).await).await;
+    assert_eq!(rest.messages, away);
+}
+
 /// The shard whose leader is behind the slow link.
 const SLOW_SHARD: u32 = 2;
 

@@ -457,7 +457,7 @@ pub enum QueueError {
          `duramen cluster health`"
     )]
     Busy,
-    /// The shard's leader stepped down while an enqueue was in progress.
+    /// An enqueue, purge or redrive was interrupted, and may have taken effect.
     #[error(
         "the shard's leader has changed or cannot serve, and the messages may have been stored \
          anyway; if this lasts, `duramen cluster health` names the cause"

@@ -39,6 +39,7 @@ use duramen_net::authenticator::{CachedPermissions, CallerAuthorizer};
 use duramen_net::drain::GracefulShutdownSignal;
 use duramen_net::per_thread::PerThread;
 use duramen_net::quota::ClientQuotaEnforcer;
+use duramen_observe::metrics::Outcome;
 use duramen_observe::{TraceContext, Tracer};
 use futures_util::future::join_all;
 use shard::AuthorizedNamespaceAccess;
@@ -99,6 +100,23 @@ fn namespace_change_refusal(error: QueueError, verb: &str) -> Refusal {
          namespace list` at another node"
     );
     Refusal::unavailable(message).with_detailed_reason(DetailedReason::NotApplied)
+}
+
+/// Sums the shards' counts for the purge or redrive that `verb` names. If a shard has failed and any shard may have been
+/// changed, the error says so. Otherwise the client would retry, and report only the count of the retry.
+fn total_swept(counts: Vec<Result<u64, Refusal>>, verb: &str) -> Result<u64, Refusal> {
+    let may_have_changed = counts.iter().any(|count| match count {
+        Ok(count) => *count > 0,
+        Err(refusal) => refusal.outcome() == Outcome::Failed,
+    });
+    let total: Result<u64, Refusal> = counts.into_iter().sum();
+    if total.is_ok() || !may_have_changed {
+        return total;
+    }
+    Err(Refusal::interrupted(format!(
+        "the {verb} was interrupted, and may have affected only some of the messages: repeat it \
+         to {verb} the rest; if this lasts, `duramen cluster health` names the cause"
+    )))
 }
 
 /// Routes requests to the work queue. Cheap to clone.
@@ -411,9 +429,9 @@ impl QueueRouter {
         let scope = self.find(&request.namespace, Action::Consume, client).await?;
         let sweeps =
             scope.shards().map(|shard| self.sweep_at(&scope, shard, request.clone(), sweep));
-        let messages: Result<u64, _> = join_all(sweeps).await.into_iter().sum();
-        let swept = messages.map(|messages| pb::SweepQueueResponse { messages });
+        let counts = join_all(sweeps).await;
         let verb = if sweep == BulkQueueAction::Purge { "purge" } else { "redrive" };
+        let swept = total_swept(counts, verb).map(|messages| pb::SweepQueueResponse { messages });
         let queue = format!("{}/{}", scope.namespace.name, request.queue);
         client.audit(format!("{verb} the queue {queue:?}"), &swept);
         swept

@@ -8,9 +8,6 @@ use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-/// The maximum number of namespaces that `GET /ns` lists.
-const LISTED_MAX: usize = 100;
-
 #[derive(Deserialize)]
 pub struct CreateNamespaceRequestBody {
     name: String,
@@ -45,7 +42,7 @@ pub async fn create(QueueHttpRequest { route, client, body }: QueueHttpRequest) 
 }
 
 pub async fn list(QueueHttpRequest { route, client, .. }: QueueHttpRequest) -> QueueHttpResult {
-    let all = route.namespaces(&client)?.into_iter().take(LISTED_MAX);
+    let all = route.namespaces(&client)?.into_iter();
     let all = all.map(|known| json!({ "namespace": known.id, "name": known.name }));
     Ok(Json(json!({ "namespaces": all.collect::<Vec<_>>() })).into_response())
 }

@@ -173,9 +173,11 @@ impl WorkQueueService {
         request: QueueShardRequest,
     ) -> Result<T, QueueError> {
         let host = self.hosts.get(at.0, at.1).ok_or(QueueError::Busy)?;
-        let is_enqueue = matches!(request, QueueShardRequest::Enqueue(..));
+        // Clients retry after `Busy`. That would store messages twice, or count only the rest of a purge or redrive.
+        let is_retry_unsafe =
+            matches!(request, QueueShardRequest::Enqueue(..) | QueueShardRequest::Sweep(..));
         host.call(request).await.map_err(|error| match error {
-            ServiceUnavailable::Interrupted if is_enqueue => QueueError::Interrupted,
+            ServiceUnavailable::Interrupted if is_retry_unsafe => QueueError::Interrupted,
             _ => QueueError::Busy,
         })
     }
@@ -504,7 +506,10 @@ impl QueueApi for WorkQueueService {
             let mut next = Some(PurgeOrRedriveCursor::default());
             while let Some(cursor) = next {
                 let request = QueueShardRequest::Sweep(queue.clone(), sweep, cursor);
-                let (count, rest): (usize, _) = queues.call_shard(at, request).await?;
+                let step = queues.call_shard(at, request).await;
+                // Any other error would claim that nothing was changed.
+                let (count, rest): (usize, _) =
+                    step.map_err(|error| if swept > 0 { QueueError::Interrupted } else { error })?;
                 swept += count;
                 next = rest;
             }

@@ -21,7 +21,8 @@ const MEMORY_WAIT_MAX: Duration = Duration::from_millis(500);
 
 impl WorkQueueService {
     /// Loads the payloads of messages and returns their deliveries. If a leased message cannot be read, its lease is
-    /// released, so that it can be dequeued again immediately.
+    /// released, so that it can be dequeued again immediately. If any other message cannot be read although it still
+    /// exists, the call fails, because a list would silently lack that message.
     pub(super) async fn load_deliveries(
         &self,
         at: QueueShardKey,
@@ -54,8 +55,17 @@ impl WorkQueueService {
         let is_unread = !undelivered.is_empty();
         if are_leased && is_unread {
             self.call_shard::<()>(at, QueueShardRequest::Undelivered(undelivered)).await?;
+        } else if is_unread && !self.are_gone(at, &undelivered).await {
+            return Err(QueueError::Busy);
         }
         if is_unread && deliveries.is_empty() { Err(QueueError::Busy) } else { Ok(deliveries) }
+    }
+
+    /// Returns whether all of `messages` are known to have left their shard.
+    async fn are_gone(&self, at: QueueShardKey, messages: &[MessageLeasedFromShard]) -> bool {
+        let Some(host) = self.hosts.get(at.0, at.1) else { return false };
+        let ids: Vec<_> = messages.iter().map(|message| message.id.xid).collect();
+        host.locate(ids).await.is_ok_and(|offsets| offsets.iter().all(Option::is_none))
     }
 
     /// Reads a message from the log, and caches the messages that follow it, because they are usually delivered next.
