@@ -71,6 +71,21 @@ fn a_queue_is_limited_by_its_smallest_replica() {
 }
 
 #[test]
+fn partitions_that_do_not_fit_into_the_memory_are_refused() {
+    let node = TestNode::builder().settings(small_budget).start();
+    node.until("it has reported its memory", |node| {
+        node.cluster().live.conditions.own_status().services_memory.is_some()
+    });
+    until_ok("a small topic is created", || command(&node, &["topic", "create", "small"]));
+    for (verb, name) in [("create", "wide"), ("alter", "small")] {
+        let error = command(&node, &["topic", verb, name, "--partitions=300"]).unwrap_err();
+        assert!(error.contains("memory for 273") && error.contains("node.memory_bytes"), "{error}");
+    }
+    command(&node, &["topic", "alter", "small", "--partitions=3"]).unwrap();
+    command(&node, &["topic", "create", "wide"]).unwrap();
+}
+
+#[test]
 fn appends_that_wait_for_the_disk_stay_within_their_pool() {
     let disk = SimDisk::new();
     let node = TestNode::builder().settings(small_budget).sim_disk(&disk).start();

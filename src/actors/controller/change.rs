@@ -307,6 +307,10 @@ impl Control {
         }
         let snapshot = self.snapshot(&catalogue);
         let never_replicated = self.never_replicated_nodes();
+        for command in &commands {
+            let absent = || nodes_to_avoid(&catalogue, &snapshot, command, &never_replicated);
+            snapshot.check_replica_memory(&self.catalogue_with_hidden(), command, absent)?;
+        }
         let acls = commands.iter().map(acl_count).sum();
         let records = commands.into_iter().map(move |command| {
             let absent = nodes_to_avoid(&catalogue, &snapshot, &command, &never_replicated);

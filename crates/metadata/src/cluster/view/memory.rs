@@ -1,11 +1,19 @@
-//! Decides whether a node has the memory for another replica of an internal partition. Each replica loads its service's
-//! whole state, so a node that is too small would be killed at every start.
+//! Decides whether a node has the memory for more replicas. Every replica has a fixed cost, and one of an internal
+//! partition also loads its service's whole state. A node that is too small would be killed at every start.
 
 use super::ClusterSnapshot;
-use crate::cluster::QUEUE_SERVICE;
 use crate::cluster::catalogue::{Catalogue, Placement, Topic};
-use duramen_model::{GroupId, NodeId};
+use crate::cluster::{
+    Command, PARTITIONS_MAX, QUEUE_SERVICE, Rejection, RejectionKind, RestoreStep,
+};
+use duramen_model::{AUDIT_TOPIC, GroupId, NodeId, TopicName};
 
+/// The share of a node's memory budget that the pool `services` gets. No setting or cap changes it, so other nodes
+/// derive the budget from that pool's reported size.
+pub const SERVICES_POOL_PERCENT: usize = 8;
+/// A node may have one replica for each this many bytes of its budget. A replica takes about 30 KiB outside the budget,
+/// so replicas can fill three quarters of the memory that a default budget leaves.
+const BUDGET_BYTES_PER_REPLICA: u64 = 60 << 10;
 /// How far a missing replica may overfill a pool. Without this margin, a full queue could not be repaired among equal
 /// nodes. The excess comes from the memory beyond the budget, and the state does not grow meanwhile.
 const OVERFILL_MAX: f64 = 1.5;
@@ -59,6 +67,68 @@ impl ClusterSnapshot {
         }
     }
 
+    /// Checks that no node gets more replicas from `command` than its memory can hold. `catalogue` must include the
+    /// hidden topics, and `absent` returns the nodes that new partitions avoid.
+    ///
+    /// # Errors
+    /// Fails if a node would exceed its limit, unless the topic is internal.
+    pub fn check_replica_memory(
+        &self,
+        catalogue: &Catalogue,
+        command: &Command,
+        absent: impl FnOnce() -> Vec<NodeId>,
+    ) -> Result<(), Rejection> {
+        let (Command::CreateTopic { name, .. }
+        | Command::CreateTopicOn { name, .. }
+        | Command::AlterTopic { name, .. }
+        | Command::AddPartitionsOn { name, .. }
+        | Command::Restore(RestoreStep::Begin { name, .. })) = command
+        else {
+            return Ok(());
+        };
+        let small_nodes: Vec<(NodeId, usize)> = catalogue
+            .active_nodes()
+            .filter_map(|(node, _)| Some((node, self.replicas_max(node)?)))
+            .filter(|(_, replicas_max)| *replicas_max < PARTITIONS_MAX as usize)
+            .collect();
+        if small_nodes.is_empty() {
+            return Ok(());
+        }
+        let is_exempt = |topic: &Topic| {
+            topic.internal().is_some()
+                || name.as_str() == AUDIT_TOPIC && topic.partitions.len() == 1
+        };
+        // If the command fails for another reason, its caller learns that when it is applied.
+        let mut changed = catalogue.clone();
+        if changed.apply_avoiding(command, &absent()).is_err()
+            || changed.topics.get(name).is_none_or(is_exempt)
+        {
+            return Ok(());
+        }
+        for (node, replicas_max) in small_nodes {
+            let replicas = expected_replicas(&changed, name, node);
+            if replicas > replicas_max.max(expected_replicas(catalogue, name, node)) {
+                let message = format!(
+                    "the topic {name} does not fit: {} would have {replicas} replicas, and has \
+                     memory for {replicas_max}; nothing was changed: use fewer partitions, raise \
+                     node.memory_bytes, or make room with `duramen topic delete NAME --purge`, \
+                     which erases that topic's records",
+                    catalogue.node_name(node)
+                );
+                return Err(Rejection::new(RejectionKind::NotNow, message));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns how many replicas a node can hold, or `None` if it has not reported its memory.
+    fn replicas_max(&self, node: NodeId) -> Option<usize> {
+        let pool = self.node(node).status.as_ref()?.services_memory?;
+        let pool_bytes = pool.bytes_max.max(UNREPORTED_POOL_BYTES);
+        let budget_bytes = pool_bytes.saturating_mul(100) / SERVICES_POOL_PERCENT as u64;
+        usize::try_from(budget_bytes / BUDGET_BYTES_PER_REPLICA).ok()
+    }
+
     fn state_bytes(&self, group: GroupId, placement: &Placement) -> Option<u64> {
         self.statuses(group, placement).filter_map(|status| status.state_bytes).max()
     }
@@ -77,4 +147,20 @@ impl ClusterSnapshot {
         }
         bytes
     }
+}
+
+/// Returns how many replicas the active `node` will have once the topic `name` has all of its own. Some are placed only
+/// later, as in a restore or for a higher replication factor. In that case, the node is assumed to get an even share.
+fn expected_replicas(catalogue: &Catalogue, name: &TopicName, node: NodeId) -> usize {
+    let loads = catalogue.topics.loads();
+    let nodes = catalogue.active_nodes().count();
+    let missing: usize = catalogue.topics.get(name).map_or(0, |topic| {
+        let wanted = nodes.min(topic.replication_factor as usize);
+        topic.partitions.iter().map(|it| wanted.saturating_sub(it.staying().count())).sum()
+    });
+    if missing == 0 {
+        return loads.replicas(node);
+    }
+    let placed: usize = catalogue.members().map(|(member, _)| loads.replicas(member)).sum();
+    loads.replicas(node).max((placed + missing).div_ceil(nodes))
 }

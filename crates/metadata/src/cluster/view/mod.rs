@@ -13,7 +13,7 @@ mod status;
 
 pub use condition::{NodeImpairment, NodeSelfReportedHealth};
 pub use maintenance::StopImpact;
-pub use memory::Room;
+pub use memory::{Room, SERVICES_POOL_PERCENT};
 pub use progress::CopyProgress;
 pub use removal::{RemovalRisk, ReplicaCondition, check_removal};
 pub use status::{MemoryPoolStatus, NodeStatusReport, ReplicaStatus, ReplicaStatuses};
