@@ -124,6 +124,12 @@ declare! {
     ForgetOffsetsOfDeleted = "forget-offsets-of-deleted",
     /// A node keeps serving on an empty, foreign or outdated disk, although members know better.
     TrustOwnDisk = "trust-own-disk",
+    /// A replica without memory forgets producers that may still retry.
+    ForgetRecentProducers = "forget-recent-producers",
+    /// A leader without memory admits new producers, although it can forget none.
+    AdmitAllProducers = "admit-all-producers",
+    /// A coordinator without memory admits new groups.
+    AdmitAllGroups = "admit-all-groups",
 }
 
 /// Whether the feature `injected-bugs` is enabled, which is the case only in builds of duramen's own tests.

@@ -8,6 +8,9 @@
 /// `knob!("area.limit", LIMIT, [2, 10])`.
 ///
 /// A knob has the same value on all nodes for the whole run. Every documented guarantee must hold for each small value.
+///
+/// The knobs of the area `churn` are the exception, because they shrink the limits that the guarantees name. They apply
+/// all together, and only in the runs of the workload `churn`.
 #[macro_export]
 macro_rules! knob {
     ($name:literal, $constant:expr, [$($small:expr),+ $(,)?] $(,)?) => {

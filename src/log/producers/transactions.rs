@@ -165,7 +165,12 @@ impl ProducerTable {
     /// is kept for an hour after its last transaction marker, unless more than `MARKERS_MAX` producers are idle.
     /// Returns whether any were evicted.
     pub fn forget_idle(&mut self, now: Timestamp) -> bool {
-        let limit = self.idle_limit();
+        self.forget_idle_beyond(usize::MAX, now)
+    }
+
+    /// Like [`ProducerTable::forget_idle`], but keeps at most `kept` producers for longer than the hour.
+    pub fn forget_idle_beyond(&mut self, kept: usize, now: Timestamp) -> bool {
+        let limit = self.idle_limit().min(kept);
         let PartitionTransactionTable { producers, idle, .. } = &mut self.transactions;
         let before = idle.len();
         while idle.len() > limit
@@ -178,6 +183,11 @@ impl ProducerTable {
             self.producers.remove(&id);
         }
         idle.len() < before
+    }
+
+    /// Returns the number of transactional producers without an open transaction.
+    pub fn idle_count(&self) -> usize {
+        self.transactions.idle.len()
     }
 
     /// Returns whether more transactional producers are idle than the limit allows. If so,

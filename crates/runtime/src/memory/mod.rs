@@ -3,7 +3,9 @@
 mod limit;
 
 use duramen_actors::replicator;
+use duramen_hooks::knob;
 use duramen_metadata::cluster::CLUSTER_NODES_MAX;
+use duramen_metadata::cluster::view::SERVICES_POOL_PERCENT;
 use duramen_model::memory::{MemoryBudget, MemoryPool};
 use duramen_ops::settings::{ByteSize, Settings};
 
@@ -74,8 +76,11 @@ fn divide(budget: ByteSize) -> MemoryBudget {
         caches: share(6, 256 * MIB),
         maintenance: share(6, 128 * MIB),
         indexes: share(22, Settings::default().tables.index_bytes_max.len()),
-        producers: share(6, 2048 * MIB),
-        services: share(8, usize::MAX),
+        producers: share(6, knob!("churn.producers-bytes", 2048 * MIB, [1 << 10, 3 << 10])),
+        services: share(
+            SERVICES_POOL_PERCENT,
+            knob!("churn.services-bytes", usize::MAX, [32 << 10]),
+        ),
         queue: MemoryPool::new(left_bytes),
     }
 }

@@ -3,6 +3,7 @@
 
 use super::GroupCoordinatorState;
 use super::step::GroupEventInputsAndEffects;
+use duramen_hooks::{coverage_point, knob};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,7 +31,8 @@ pub(super) struct OffsetCleanupProgress {
 
 impl OffsetCleanupProgress {
     pub fn from(due: Duration) -> Self {
-        Self { due, next: None, expires_from: due + EXPIRY_GRACE_PERIOD }
+        let grace = knob!("churn.group-grace", EXPIRY_GRACE_PERIOD, [Duration::from_secs(2)]);
+        Self { due, next: None, expires_from: due + grace }
     }
 
     pub fn next_due(&self, has_groups: bool) -> Option<Duration> {
@@ -42,7 +44,8 @@ impl GroupCoordinatorState {
     /// Cleans up the committed offsets of the next batch of groups, if a scan over all groups is due or in progress.
     pub(super) fn clean(&mut self, step: &mut GroupEventInputsAndEffects) {
         if self.cleanup.next.is_none() && self.cleanup.due <= step.now.monotonic {
-            self.cleanup.due = step.now.monotonic + CLEANUP_INTERVAL;
+            let interval = knob!("churn.group-cleanup", CLEANUP_INTERVAL, [Duration::from_secs(2)]);
+            self.cleanup.due = step.now.monotonic + interval;
             self.cleanup.next = Some(Bound::Unbounded);
         }
         for _ in 0..GROUPS_MAX {
@@ -58,6 +61,7 @@ impl GroupCoordinatorState {
                 || group.reconcile(step) && {
                     if step.now.monotonic >= self.cleanup.expires_from {
                         group.expire(step);
+                        coverage_point!("groups.expired", group.has_no_state());
                     }
                     group.store_topic_ids(room, step)
                 };

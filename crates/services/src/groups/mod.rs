@@ -62,6 +62,8 @@ use duramen_api::groups::{
     ListedGroup, RestoredGroupOffsets, TopicPartition,
 };
 use duramen_api::transactions::{PendingOffsetsOwner, TxnOffsetsRequest};
+use duramen_hooks::coverage_point;
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_model::{Chance, TopicId};
 use duramen_observe::metrics::Counter;
 use group::ConsumerGroupWithOffsets;
@@ -284,7 +286,9 @@ impl GroupCoordinatorState {
 
     /// Returns whether there is no room for a group beside `existing` others of its kind.
     fn rejects_new_group(&self, existing: usize) -> bool {
-        existing >= GROUPS_MAX || self.room.rejects_outside_reserve()
+        let is_full = existing >= GROUPS_MAX || self.room.rejects_outside_reserve();
+        coverage_point!("groups.rejected-without-room", is_full);
+        is_full && !is_injected(InjectedBug::AdmitAllGroups)
     }
 
     /// Returns the highest committed, pending or shared offset in a partition, or 0 if there is none.

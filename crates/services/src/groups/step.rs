@@ -9,6 +9,7 @@ use crate::state_machine::{
 use bytes::Bytes;
 use duramen_api::groups::POSITIONS_RETENTION;
 use duramen_api::groups::{GroupError, GroupResponse};
+use duramen_hooks::knob;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,7 +33,7 @@ impl Default for GroupCoordinatorOptions {
     fn default() -> Self {
         Self {
             initial_rebalance_delay: Duration::from_millis(100),
-            retention: POSITIONS_RETENTION,
+            retention: knob!("churn.offset-age", POSITIONS_RETENTION, [Duration::from_secs(5)]),
             session_timeout: Duration::from_secs(45),
         }
     }

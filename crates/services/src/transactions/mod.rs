@@ -21,7 +21,7 @@ mod tests;
 pub(crate) use stored::after_recovery;
 pub use stored::reencode;
 
-use super::memory::RoomToGrow;
+use super::memory::{LiveRecords, RoomToGrow};
 use super::state_machine::{
     KeyValueUpdate, MonotonicAndWallTime, PendingRequestId, ServiceStateMachine,
     StateChangesAndResponses,
@@ -32,8 +32,8 @@ use duramen_api::transactions::{
     TransactionError, TransactionFilter, TransactionParticipant, TransactionPhase,
     TransactionRequest, TxnCoordinatorResponse,
 };
-use duramen_hooks::coverage_point;
 use duramen_hooks::injected::{InjectedBug, is_injected};
+use duramen_hooks::{coverage_point, knob};
 use duramen_model::batch::Marker;
 use duramen_model::{Chance, Timestamp};
 use duramen_observe::metrics::Counter;
@@ -53,6 +53,8 @@ pub const SERVICE: &str = duramen_metadata::cluster::TRANSACTIONS_SERVICE;
 const CROWDED_IDLE_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// The interval between scans for expired transactional ids.
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10 * 60);
+/// The minimum interval between the scans that new ids trigger while there is no room for them.
+const EARLY_EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before a transaction's completion is stored. If the next transaction begins sooner, its record covers the
 /// completion, which saves a write.
 const SAVED_AFTER: Duration = Duration::from_secs(1);
@@ -130,6 +132,10 @@ pub struct TransactionCoordinatorState {
     unfinished: BTreeMap<Arc<str>, Duration>,
     /// The monotonic time of the next scan for expired transactional ids.
     expiry_due: Duration,
+    /// The monotonic time from which a new id that finds no room may trigger such a scan.
+    early_expiry_from: Duration,
+    /// The memory that expired ids have left to new ones during the current shortage. `room` shows it only later.
+    freed_bytes: usize,
     /// Records written by a newer release. They are kept unchanged.
     unreadable: BTreeMap<Bytes, Bytes>,
     outcomes: Arc<TransactionOutcomeCounters>,
@@ -140,10 +146,18 @@ impl TransactionCoordinatorState {
     /// determines the producer ids that it assigns.
     pub fn new(seed: u64, outcomes: Arc<TransactionOutcomeCounters>) -> Self {
         let (entries, timers, unfinished, unreadable) = Default::default();
-        let rng = Chance::new(seed);
-        let expiry_due = Duration::ZERO;
-        let room = RoomToGrow::Available;
-        Self { rng, room, entries, timers, unfinished, expiry_due, unreadable, outcomes }
+        Self {
+            rng: Chance::new(seed),
+            room: RoomToGrow::Available,
+            entries,
+            timers,
+            unfinished,
+            expiry_due: Duration::ZERO,
+            early_expiry_from: Duration::ZERO,
+            freed_bytes: 0,
+            unreadable,
+            outcomes,
+        }
     }
 
     fn handle_id_request(
@@ -154,7 +168,7 @@ impl TransactionCoordinatorState {
         now: MonotonicAndWallTime,
         changes: &mut Vec<KeyValueUpdate>,
     ) -> Result<TransactionCoordinatorResponse, TransactionError> {
-        let (id, is_new) = self.find_or_add(id, &request)?;
+        let (id, is_new) = self.find_or_add(id, &request, now, changes)?;
         let fresh = self.fresh_producer_id();
         let entry = self.entries.get_mut(&id).ok_or(TransactionError::UnknownId)?;
         entry.check_owner(by)?;
@@ -202,6 +216,8 @@ impl TransactionCoordinatorState {
         &mut self,
         id: &str,
         request: &TransactionRequest,
+        now: MonotonicAndWallTime,
+        changes: &mut Vec<KeyValueUpdate>,
     ) -> Result<(Arc<str>, bool), TransactionError> {
         if id.is_empty() || id.len() > ID_BYTES_MAX {
             return Err(TransactionError::InvalidId);
@@ -214,12 +230,8 @@ impl TransactionCoordinatorState {
         }
         match request {
             _ if self.unreadable.contains_key(&stored::key(id)) => Err(TransactionError::Newer),
-            TransactionRequest::Init { .. }
-                if self.entries.len() >= IDS_MAX || self.room.rejects_outside_reserve() =>
-            {
-                Err(TransactionError::TooManyIds)
-            }
             TransactionRequest::Init { .. } => {
+                self.make_room(id, now, changes)?;
                 let id = Arc::from(id);
                 let entry = TransactionalIdState::new(self.fresh_producer_id());
                 self.entries.insert(Arc::clone(&id), entry);
@@ -228,6 +240,37 @@ impl TransactionCoordinatorState {
             TransactionRequest::Abort(_) => Err(TransactionError::UnknownId),
             _ => Err(TransactionError::UnknownProducer),
         }
+    }
+
+    /// Checks that a new transactional id fits. If it does not, the ids that may already expire give way first.
+    fn make_room(
+        &mut self,
+        id: &str,
+        now: MonotonicAndWallTime,
+        changes: &mut Vec<KeyValueUpdate>,
+    ) -> Result<(), TransactionError> {
+        let bytes = estimated_bytes(id);
+        let is_full =
+            self.entries.len() >= IDS_MAX || self.is_memory_short() && self.freed_bytes < bytes;
+        if is_full && self.early_expiry_from <= now.monotonic {
+            let expired = self.expire(now, changes);
+            coverage_point!("transactions.id-gave-way", expired > 0);
+            if expired < TICK_CHANGES_MAX {
+                self.early_expiry_from = now.monotonic + EARLY_EXPIRY_INTERVAL;
+            }
+        }
+        if self.entries.len() >= IDS_MAX
+            || self.freed_bytes < bytes && self.room.rejects_outside_reserve()
+        {
+            coverage_point!("transactions.id-rejected");
+            return Err(TransactionError::TooManyIds);
+        }
+        self.freed_bytes = self.freed_bytes.saturating_sub(bytes);
+        Ok(())
+    }
+
+    fn is_memory_short(&self) -> bool {
+        !matches!(self.room, RoomToGrow::Available)
     }
 
     /// Generates a producer id. Like the id of an idempotent producer, it has 63 random bits, so that in practice no
@@ -298,11 +341,13 @@ impl TransactionCoordinatorState {
         TransactionCoordinatorResponse::Polled(due, summary)
     }
 
-    /// Removes a limited number of the transactional ids that have been idle for too long.
-    fn expire(&mut self, now: MonotonicAndWallTime, changes: &mut Vec<KeyValueUpdate>) {
-        let is_crowded =
-            self.entries.len() > IDS_MAX / 2 || !matches!(self.room, RoomToGrow::Available);
-        let idle_max = if is_crowded { CROWDED_IDLE_MAX } else { IDLE_MAX };
+    /// Removes a limited number of the transactional ids that have been idle for too long, and returns that number.
+    fn expire(&mut self, now: MonotonicAndWallTime, changes: &mut Vec<KeyValueUpdate>) -> usize {
+        let idle_max = if self.entries.len() > IDS_MAX / 2 || self.is_memory_short() {
+            knob!("churn.crowded-id-age", CROWDED_IDLE_MAX, [Duration::from_secs(1)])
+        } else {
+            knob!("churn.id-age", IDLE_MAX, [Duration::from_secs(3)])
+        };
         let oldest = Timestamp(now.wall.0.saturating_sub(idle_max.as_millis() as i64));
         let expired = self.entries.iter().filter(|(_, entry)| {
             entry.updated_at <= oldest
@@ -312,13 +357,25 @@ impl TransactionCoordinatorState {
         let expired: Vec<_> =
             expired.take(TICK_CHANGES_MAX).map(|(id, _)| Arc::clone(id)).collect();
         if expired.len() < TICK_CHANGES_MAX {
-            self.expiry_due = now.monotonic + EXPIRY_INTERVAL;
+            self.expiry_due = now.monotonic + expiry_interval();
         }
-        for id in expired {
-            self.entries.remove(&id);
-            changes.push(KeyValueUpdate { key: stored::key(&id), value: None });
+        for id in &expired {
+            self.entries.remove(id);
+            self.freed_bytes += estimated_bytes(id);
+            changes.push(KeyValueUpdate { key: stored::key(id), value: None });
         }
+        coverage_point!("transactions.id-expired", !expired.is_empty());
+        expired.len()
     }
+}
+
+fn expiry_interval() -> Duration {
+    knob!("churn.id-expiry-interval", EXPIRY_INTERVAL, [Duration::from_secs(3)])
+}
+
+/// Estimates the memory of a transactional id without a transaction.
+fn estimated_bytes(id: &str) -> usize {
+    LiveRecords { count: 1, bytes: id.len() }.decoded_bytes()
 }
 
 impl ServiceStateMachine for TransactionCoordinatorState {
@@ -371,11 +428,15 @@ impl ServiceStateMachine for TransactionCoordinatorState {
 
     fn set_room(&mut self, room: RoomToGrow) {
         self.room = room;
+        if !self.is_memory_short() {
+            self.freed_bytes = 0;
+        }
     }
 
     fn become_leader(&mut self, now: MonotonicAndWallTime) {
         // The cluster may have been off for a long time, so give the producers time to return.
-        self.expiry_due = now.monotonic + EXPIRY_INTERVAL;
+        self.expiry_due = now.monotonic + expiry_interval();
+        self.early_expiry_from = self.expiry_due;
         if is_injected(InjectedBug::ForgetTransactions) {
             return;
         }

@@ -525,6 +525,39 @@ fn without_memory_unused_ids_expire_after_a_day() {
 }
 
 #[test]
+fn without_memory_old_ids_give_way_to_new_ones_except_just_after_an_election() {
+    let mut world = TransactionHarness::new(1);
+    let admits = |world: &mut TransactionHarness, id: &str| {
+        world.ask_as(id, init(None), &TransactionClientIdentity::default()).is_ok()
+    };
+    assert!(admits(&mut world, "a") && admits(&mut world, "b"));
+    world.now += CROWDED_IDLE_MAX;
+    assert!(admits(&mut world, "c"));
+    world.fail_over();
+    world.service.set_room(RoomToGrow::OnlyReserve(Default::default()));
+    assert!(!admits(&mut world, "d"), "the old ids' producers have time to return");
+
+    // No timer fires here.
+    world.now += EXPIRY_INTERVAL;
+    assert_eq!(["d", "e", "f"].map(|id| admits(&mut world, id)), [true, true, false]);
+    assert_eq!(Vec::from_iter(world.log.into_keys()), ["c", "d", "e"].map(stored::key));
+}
+
+#[test]
+fn without_memory_rejected_ids_do_not_each_cause_a_scan() {
+    let mut world = TransactionHarness::new(1);
+    let by = TransactionClientIdentity::default();
+    world.ask(init(None)).unwrap();
+    world.service.set_room(RoomToGrow::OnlyReserve(Default::default()));
+    world.now += CROWDED_IDLE_MAX - EARLY_EXPIRY_INTERVAL / 2;
+    for _ in 0..2 {
+        assert_eq!(world.ask_as("b", init(None), &by), Err(TransactionError::TooManyIds));
+        world.now += EARLY_EXPIRY_INTERVAL / 2;
+    }
+    world.ask_as("b", init(None), &by).unwrap();
+}
+
+#[test]
 fn without_memory_only_known_ids_are_initialized() {
     let mut world = TransactionHarness::new(1);
     world.ask(init(None)).unwrap();

@@ -6,7 +6,8 @@
 //! producers in the same order, that of their last batches in the log.
 
 use super::ProducerSequenceTracker;
-use super::retry_window::{RETRY_AGE_MAX, RetryWindow};
+use super::retry_window::{RetryWindow, retry_age_max};
+use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_hooks::{coverage_point, knob};
 use duramen_log::producers::{PRODUCER_MEMORY_BYTES, base_limit};
 use duramen_model::Offset;
@@ -39,6 +40,8 @@ pub(crate) struct ProducerExpiry {
     protected_from: Option<Offset>,
     /// The time at which the table was loaded, and its number of producers then.
     loaded: Option<(Duration, usize)>,
+    /// Whether the loaded producers may still be retrying.
+    is_newly_loaded: bool,
     /// The number of producers below which none is forgotten or rejected for lack of memory.
     kept: usize,
 }
@@ -52,6 +55,7 @@ impl ProducerExpiry {
             retry_window: RetryWindow::default(),
             protected_from: None,
             loaded: None,
+            is_newly_loaded: false,
             kept: base_limit() as usize,
         }
     }
@@ -69,13 +73,19 @@ impl ProducerExpiry {
         is_leader: bool,
         now: Duration,
     ) {
-        let recent_from = self.retry_window.advance(sequences.committed.applied_end(), now);
+        let applied = sequences.committed.applied_end();
+        let recent_from = if is_injected(InjectedBug::ForgetRecentProducers) {
+            applied
+        } else {
+            self.retry_window.advance(applied, now)
+        };
         self.protected_from = Some(recent_from);
         let (loaded_at, loaded_count) =
             *self.loaded.get_or_insert((now, sequences.committed.idempotent_count()));
         // The loaded producers may be retrying because of this very restart, but their ages are not known. Forgetting them
         // could store a batch twice, and protecting them would lock new producers out. So both get room for a while.
-        let room = if now < loaded_at + RETRY_AGE_MAX { 2 * loaded_count } else { 0 };
+        self.is_newly_loaded = loaded_count > 0 && now < loaded_at + retry_age_max();
+        let room = if self.is_newly_loaded { 2 * loaded_count } else { 0 };
         self.kept = room.max(KEPT_MIN).min(base_limit() as usize);
         let pool = self.memory.pool();
         let oldest = sequences.committed.next_to_evict(self.kept);
@@ -84,18 +94,23 @@ impl ProducerExpiry {
         if is_full && !sequences.rejects_new_producers {
             pool.count_shortage();
         }
-        sequences.rejects_new_producers = is_full;
+        sequences.rejects_new_producers = is_full && !is_injected(InjectedBug::AdmitAllProducers);
+        sequences.is_memory_short = is_short(pool);
     }
 
     /// Charges the table's current size. If its growth does not fit, the oldest producers make room for the new ones.
     pub fn charge(&mut self, sequences: &mut ProducerSequenceTracker) {
         let added_bytes = sequences.committed.memory_bytes().saturating_sub(self.memory.bytes());
         if added_bytes > 0 {
-            let lacking_bytes = added_bytes.saturating_sub(self.memory.pool().free_bytes());
-            let excess = lacking_bytes.div_ceil(PRODUCER_MEMORY_BYTES);
+            let pool = self.memory.pool();
+            // Producers that were admitted together may have overfilled the pool. Each new one pays back for one of them.
+            let lacking_bytes = (pool.used_bytes() + added_bytes).saturating_sub(pool.bytes_max());
+            let excess = lacking_bytes.min(2 * added_bytes).div_ceil(PRODUCER_MEMORY_BYTES);
             let before = self.protected_from.unwrap_or(Offset(u64::MAX));
             if self.forget(sequences, before, self.kept, excess) > 0 {
                 self.memory.pool().count_shortage();
+                coverage_point!("producers.evicted-after-restart", self.is_newly_loaded);
+                coverage_point!("producers.evicted-for-memory");
             }
         }
         self.memory.resize(sequences.committed.memory_bytes());
@@ -111,16 +126,17 @@ impl ProducerExpiry {
         if self.marks.back().is_none_or(|(end, _)| *end < applied) {
             self.marks.push_back((applied, now));
         }
-        let pool = self.memory.pool();
-        let (age_max, kept) = if pool.free_bytes() < pool.bytes_max() / 4 {
-            (LOW_MEMORY_AGE_MAX, KEPT_MIN.min(base_limit() as usize))
+        let low_memory_age =
+            knob!("churn.producer-age", LOW_MEMORY_AGE_MAX, [Duration::from_secs(4)]);
+        let (age_max, kept) = if is_short(self.memory.pool()) {
+            (low_memory_age, KEPT_MIN.min(base_limit() as usize))
         } else if sequences.committed.has_grown() {
             let age =
                 knob!("producers.age", AGE_MAX, [Duration::from_secs(1), Duration::from_secs(8)]);
             (age, base_limit() as usize)
         } else {
             // Nothing expires, and only the marks that a shortage would need are kept.
-            (LOW_MEMORY_AGE_MAX, usize::MAX)
+            (low_memory_age, usize::MAX)
         };
         let old_marks = self.marks.partition_point(|(_, at)| now.saturating_sub(*at) >= age_max);
         let mut expired = 0;
@@ -169,4 +185,8 @@ impl ProducerExpiry {
         }
         count
     }
+}
+
+fn is_short(pool: &MemoryPool) -> bool {
+    pool.free_bytes() < pool.bytes_max() / 4
 }

@@ -14,6 +14,7 @@ mod saving;
 pub(crate) use expiry::ProducerExpiry;
 
 use duramen_api::partition::{ProduceError, SequenceFault};
+use duramen_hooks::coverage_point;
 use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_log::batch::{BatchFacts, BatchKind, ProducerBatch, sequence_after};
 use duramen_log::producers::{
@@ -92,6 +93,8 @@ pub(crate) struct ProducerSequenceTracker {
     protects_oldest: bool,
     /// Whether that producer would be replaced for lack of memory.
     rejects_new_producers: bool,
+    /// Whether less than a quarter of the node's memory for producers was free when the table last changed.
+    is_memory_short: bool,
 }
 
 /// Returns whether `batch` duplicates `earlier`, so that both get the same response.
@@ -226,8 +229,14 @@ impl ProducerSequenceTracker {
     pub fn forget_old(&mut self, log_start: Offset, now: Timestamp) {
         let has_dropped = self.committed.forget_aborted(log_start);
         self.is_unpublished |= has_dropped;
-        let has_shrunk = self.committed.forget_idle(now) || has_dropped;
+        let kept = self.idle_kept_max();
+        let has_shrunk = self.committed.forget_idle_beyond(kept, now) || has_dropped;
         self.is_unsaved |= has_shrunk && !self.may_defer_save();
+    }
+
+    /// Returns how many idle transactional producers the node's memory allows to keep regardless of their age.
+    fn idle_kept_max(&self) -> usize {
+        if self.is_memory_short { expiry::KEPT_MIN } else { usize::MAX }
     }
 
     fn arrived(&mut self, batch: &ProducerBatch) {
@@ -306,6 +315,7 @@ impl ProducerSequenceTracker {
             && newest.is_none()
             && !self.committed.has_producer(facts.producer_id)
         {
+            coverage_point!("producers.rejected-for-memory", self.rejects_new_producers);
             return BatchAdmissionDecision::Refused(rules::too_many_producers());
         }
         let verdict = match (state.epoch, newest) {

@@ -43,7 +43,9 @@ impl ProducerSequenceTracker {
     /// Returns whether the producer table needs housekeeping even if nothing more is appended, because the table has
     /// unsaved changes or exceeds its size limit.
     pub fn needs_housekeeping(&self) -> bool {
-        self.is_unsaved || self.committed.is_over_limit()
+        self.is_unsaved
+            || self.committed.is_over_limit()
+            || self.committed.idle_count() > self.idle_kept_max()
     }
 
     /// Returns whether the table is large, and too little has changed to justify saving it.

@@ -270,7 +270,8 @@ fn a_leader_without_memory_rejects_new_producers_while_the_oldest_may_retry() {
     assert_eq!(sequences.plain(&newcomer), BatchAdmissionDecision::New);
     add_producers(&mut sequences, 1);
     expiry.charge(&mut sequences);
-    assert_eq!([0, 1].map(|id| remembers(&sequences, id)), [false, true]);
+    let remembered = [0, 1, 2].map(|id| remembers(&sequences, id));
+    assert_eq!(remembered, [false, false, true], "an overfull pool shrinks");
 }
 
 #[test]

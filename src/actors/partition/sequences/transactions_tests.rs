@@ -1,11 +1,14 @@
 //! Tests of the rules by which a partition's leader accepts or rejects transactional batches and markers.
 
+use super::expiry::KEPT_MIN;
 use super::tests::store;
 use super::*;
 use duramen_api::partition::ProduceError;
 use duramen_api::producers::TransactionFault::{self, Conflict, Ended, NotEnlisted};
 use duramen_log::batch::{BatchBuilder, Marker, ValidBatches};
+use duramen_model::memory::MemoryPool;
 use duramen_model::{Chance, Record};
+use std::time::Duration;
 
 fn build(mut builder: BatchBuilder) -> ValidBatches {
     builder.push(&Record::of_value("x", Timestamp(5))).unwrap();
@@ -301,5 +304,26 @@ fn outcomes_hold_through_late_requests_truncations_restarts_and_snapshots() {
             }
         }
         assert!(world.producers.iter().all(|(ended, _)| *ended >= 3), "seed {seed}");
+    }
+}
+
+#[test]
+fn without_memory_transactional_producers_give_way_after_an_hour() {
+    const HOUR_MS: i64 = 3_600_000;
+    for (pool_bytes, kept) in [(1 << 20, 20), (1 << 10, KEPT_MIN)] {
+        let mut leader = SimulatedPartitionLeader::default();
+        for id in 0..20 {
+            leader.propose(marker(id, 0, 1, true), None);
+        }
+        leader.commit_if(true);
+        let sequences = &mut leader.sequences;
+        let mut expiry = ProducerExpiry::new(&MemoryPool::new(pool_bytes));
+        expiry.charge(sequences);
+        expiry.protect_retries(sequences, true, Duration::ZERO);
+        sequences.forget_old(Offset(0), Timestamp(HOUR_MS));
+        assert_eq!(sequences.committed.idle_count(), 20);
+        assert_eq!(sequences.needs_housekeeping(), kept < 20);
+        sequences.forget_old(Offset(0), Timestamp(2 * HOUR_MS));
+        assert_eq!(sequences.committed.idle_count(), kept);
     }
 }
