@@ -38,7 +38,8 @@ pub fn count_line(message: &str) {
     }
 }
 
-pub async fn count_metrics(node: usize) -> Result<(), String> {
+/// Returns the text of a node's metrics.
+pub async fn metrics_of(node: usize) -> Result<String, String> {
     let asked = async {
         let connection = connection::open(node::address(node, Port::Http), &client_options()).await;
         connection::http(connection?, "GET /metrics", "").await
@@ -47,7 +48,11 @@ pub async fn count_metrics(node: usize) -> Result<(), String> {
     if status != 200 {
         return Err(format!("n{node}: {status} {text}"));
     }
-    for line in text.lines() {
+    Ok(text)
+}
+
+pub async fn count_metrics(node: usize) -> Result<(), String> {
+    for line in metrics_of(node).await?.lines() {
         if let Some((name, _)) = METRICS.iter().find(|(_, start)| line.starts_with(start)) {
             story::count(name, line.rsplit(' ').next().unwrap().parse::<f64>().unwrap() as u64);
         }

@@ -51,6 +51,11 @@ pub fn install() {
     duramen_hooks::coverage::observe(on_point);
 }
 
+/// Returns how often the seed has reached a point so far.
+pub fn hits_of(point: &str) -> u64 {
+    HITS.lock().unwrap().get(point).copied().unwrap_or(0)
+}
+
 /// Waits until a machine reaches a selected point, and returns that machine. Unless it is the machine of the test's own
 /// clients, it stays paused at the point, and the caller must kill or resume it.
 ///

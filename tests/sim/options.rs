@@ -19,7 +19,7 @@ Without options it runs the scripts of regressions/.
   --fail-fast       stops at the first seed that fails
   --twice           runs every seed twice, and compares the traces
   --jobs N          processes at a time (default: all processors)
-  --workload NAME   gives every seed this workload, or several: backups,groups
+  --workload NAME   gives every seed this workload, or several: backups,groups; churn always runs alone
   --alone           ... and no other, on three nodes without TLS
   --faults LIST     draws only these kinds of fault: Kill,SlowDisk
   --lasting KIND    gives every seed this lasting fault, and a cluster that suits it: StalledDisk
@@ -126,6 +126,13 @@ impl Options {
         if options.recovery && options.needs_ordinary_seed() {
             return Err("--recovery has its own clients and faults, and needs three nodes".into());
         }
+        let shapes_cluster = options.lasting.is_some()
+            || options.drill.is_some()
+            || options.actions.is_some()
+            || options.nodes.is_some();
+        if shapes_cluster && options.workload.as_deref() == Some(workloads::churn::NAME) {
+            return Err("the workload churn has three nodes, and only short faults".into());
+        }
         Ok(options)
     }
 
@@ -203,9 +210,9 @@ fn workload(list: String) -> Result<String, String> {
     let kinds = workloads::ALL.iter().filter(|kind| list.split(',').any(|name| name == kind.name));
     if !workloads::can_meet(&kinds.collect::<Vec<_>>()) {
         Err(format!("the workloads {list} do not run together"))
-    } else if list.split(',').all(|name| names.contains(&name)) {
+    } else if list == workloads::churn::NAME || list.split(',').all(|name| names.contains(&name)) {
         Ok(list)
     } else {
-        Err(format!("the workloads are {names:?}"))
+        Err(format!("the workloads are {names:?}, or churn alone"))
     }
 }

@@ -11,7 +11,7 @@ use crate::options::Options;
 use crate::recovery::RecoveryPlan;
 use crate::slow_links::{SLOW_LINKS, SlowLinks};
 use crate::unequal_settings::{UNEQUAL_SETTINGS, UnequalSettings};
-use crate::workloads::{self, Kind};
+use crate::workloads::{self, Kind, churn};
 use duramen::testing::Chance;
 use duramen_ops::settings::{ByteSize, Settings};
 use duramen_sim::LatencyAndFaultConfig;
@@ -94,6 +94,9 @@ impl Plan {
         let chance = &mut Chance::new(!seed);
         if let Some(recovery) = RecoveryPlan::draw(seed, options) {
             return Self::with_recovery(recovery, seed, chance, options);
+        }
+        if churn::is_drawn(seed, options) {
+            return Self::with_churn(seed, chance, options);
         }
         let (shape, mut workloads) = draw_workloads(chance, options);
         let changes_members = workloads::changes_members(&workloads);
@@ -199,6 +202,31 @@ impl Plan {
             slow_links: SlowLinks::draw(seed, nodes).filter(|_| options.keeps(SLOW_LINKS)),
             drill: None,
             recovery: Some(recovery),
+        }
+    }
+
+    /// The plan has none of the other clients, which assume that they are never rejected and that nothing expires.
+    fn with_churn(seed: u64, chance: &mut Chance, options: &Options) -> Self {
+        let is_kept = |fault: &Fault| options.keeps(&fault.number.to_string());
+        let mut faults = faults::draw(chance, false, &options.faults);
+        // A clock's jump can delay an expiry by a minute, and damage may cost a replica its producer table.
+        faults.retain(|it| {
+            is_kept(it) && ![FaultKind::ClockJump, FaultKind::Decay].contains(&it.kind)
+        });
+        let mut point_faults = PointFault::draw_all(seed, options);
+        point_faults.retain(|aimed| is_kept(&aimed.fault));
+        Self {
+            shape: Shape { nodes: 3, is_secure: false, has_store: false, ..Shape::draw(chance) },
+            timing: draw_timing(chance),
+            workloads: vec![(&churn::KIND, chance.next_u64())],
+            faults,
+            point_faults,
+            lasting: None,
+            operator: OperatorPlan::default(),
+            wrong_clocks: None,
+            slow_links: None,
+            drill: None,
+            recovery: None,
         }
     }
 

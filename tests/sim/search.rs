@@ -134,6 +134,7 @@ impl Totals {
         );
 
         let of_workloads = workloads::ALL.iter().flat_map(|kind| kind.counters);
+        let of_workloads = of_workloads.chain(workloads::churn::KIND.counters);
         for name in of_workloads.chain(operator::COUNTERS).copied().chain(counters::names()) {
             if self.counters.get(name).is_none_or(|count| *count == 0) {
                 missing.push(name);

@@ -3,6 +3,7 @@
 
 mod access;
 pub mod backups;
+pub mod churn;
 mod compaction;
 mod erasure;
 mod foreign_topic;
@@ -36,6 +37,7 @@ pub const RECORDS: &str = "records";
 pub const RESTORES: &str = "restores";
 pub const TIERING: &str = "tiering";
 
+/// The workloads that seeds combine. [`churn`] has seeds of its own.
 pub static ALL: &[Kind] = &[
     records::KIND,
     pipelines::TIERED,
