@@ -43,8 +43,10 @@ impl Default for MaintenanceOptions {
     }
 }
 
-/// The maximum number of replica placement commands that the controller proposes at once.
+/// The maximum number of replica placement commands that the controller of a small cluster proposes at once.
 const STEPS_MAX: usize = 64;
+/// A large cluster gets one command for this many partitions, because each proposal makes all nodes scan their replicas.
+const PARTITIONS_PER_STEP: usize = 8;
 /// The maximum number of Raft groups whose members a node reports to the controller at once.
 const REPORTS_MAX: usize = 512;
 /// The timeout for one proposal of placement steps.
@@ -234,7 +236,8 @@ impl ClusterMaintenanceTask {
         let plan = |catalogue: Arc<Catalogue>, balance: BalanceParameters| {
             let inputs = inputs.clone();
             blocking_if_large(catalogue.partition_count(), move || {
-                inputs.plan(&catalogue, &balance, STEPS_MAX)
+                let steps_max = STEPS_MAX.max(catalogue.partition_count() / PARTITIONS_PER_STEP);
+                inputs.plan(&catalogue, &balance, steps_max)
             })
         };
         let repairs = plan(Arc::clone(catalogue), ClusterBalancingMode::Nothing.into()).await;

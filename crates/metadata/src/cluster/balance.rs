@@ -91,7 +91,7 @@ impl Balancer {
         let plan = PlacementPlanner::new(catalogue, inputs);
         let blind = BalanceParameters::default();
         for (scope, step) in [
-            (ClusterBalancingMode::Leaders, plan.balance_leaders(&blind, Tolerance::Margin)),
+            (ClusterBalancingMode::Leaders, plan.balance_leaders(&blind, Tolerance::Margin).next()),
             (ClusterBalancingMode::All, plan.balance_replicas(&blind, Tolerance::Margin)),
         ] {
             if step.is_some() {

@@ -2,100 +2,181 @@
 
 use super::{PlacementPlanner, TopicSpread};
 use crate::cluster::balance::{BalanceParameters, PartitionMoveCost, Tolerance};
+use crate::cluster::catalogue::Topic;
 use crate::cluster::command::Command;
 use crate::cluster::view::NodeImpairment;
-use duramen_model::NodeId;
+use duramen_model::{GroupId, NodeId, ReplicaId, TopicId};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 
 /// The cost of a leadership transfer: its class, its effect on the topic, and the partition's size in bytes.
 type TransferCost = (PartitionMoveCost, TopicSpread, u64);
-/// The cheapest leadership transfer for each pair of source node and target node.
-type LeaderTransfers = BTreeMap<NodeId, BTreeMap<NodeId, (TransferCost, Command)>>;
+/// The source node and the target node of a transfer.
+type Way = (NodeId, NodeId);
+
+/// A partition's leadership, and a replica that could take it.
+struct Candidate<'p> {
+    group: GroupId,
+    topic: &'p Topic,
+    from: NodeId,
+    to: ReplicaId,
+    class: PartitionMoveCost,
+    bytes: u64,
+}
+
+/// Yields transfers while some node leads too many partitions compared with a node that can take over from it, directly
+/// or through a chain of transfers. One scan of the partitions serves all of them, so no partition moves twice.
+pub(in crate::cluster) struct LeaderTransfers<'p> {
+    planner: &'p PlacementPlanner<'p>,
+    tolerance: Tolerance,
+    candidates: Vec<Candidate<'p>>,
+    /// The positions in `candidates` for each way, by the cost that they had when they were last looked at.
+    queues: BTreeMap<Way, BinaryHeap<Reverse<(TransferCost, usize)>>>,
+    moved: BTreeSet<GroupId>,
+    /// The nodes' numbers of leaders after the transfers so far: of all partitions, of the busy ones, and for each topic.
+    leaders: BTreeMap<NodeId, usize>,
+    busy_leaders: BTreeMap<NodeId, usize>,
+    topic_leaders: BTreeMap<(TopicId, NodeId), usize>,
+}
 
 impl PlacementPlanner<'_> {
-    /// Returns a command that transfers one leadership, if some node leads too many partitions compared with a node
-    /// that can take over from it, directly or through a chain of transfers.
-    pub fn balance_leaders(
+    pub(in crate::cluster) fn balance_leaders(
         &self,
         balance: &BalanceParameters,
         tolerance: Tolerance,
-    ) -> Option<Command> {
-        let ways = self.cheapest_transfers(balance);
-        let load = |node: &NodeId| self.loads.leaders(*node);
-        let direct = ways.iter().flat_map(|(from, ways)| {
-            ways.iter().filter_map(move |(to, ((class, spread, bytes), step))| {
-                let gap = load(from).saturating_sub(load(to));
-                let order = (*class, Reverse(gap), *spread, *bytes);
-                tolerance.is_exceeded(load(from), load(to)).then_some((order, step))
-            })
-        });
-        if let Some((_, step)) = direct.min_by_key(|(order, _)| *order) {
-            return Some(step.clone());
+    ) -> LeaderTransfers<'_> {
+        let nodes = self.catalogue.active_nodes().map(|(id, _)| id);
+        let reachable = nodes.filter(|id| self.node(*id).is_reachable());
+        let mut transfers = LeaderTransfers {
+            planner: self,
+            tolerance,
+            candidates: Vec::new(),
+            queues: BTreeMap::new(),
+            moved: BTreeSet::new(),
+            leaders: reachable.map(|id| (id, self.loads.leaders(id))).collect(),
+            busy_leaders: BTreeMap::new(),
+            topic_leaders: BTreeMap::new(),
+        };
+        let counts = || transfers.leaders.values().copied();
+        if tolerance.is_exceeded(counts().max().unwrap_or(0), counts().min().unwrap_or(0)) {
+            transfers.find_candidates(balance);
         }
-        let mut from: Vec<NodeId> = ways.keys().copied().collect();
-        from.sort_by_key(|node| Reverse(load(node)));
-        from.into_iter().find_map(|node| self.find_leader_transfer(node, &ways, tolerance))
+        transfers
+    }
+}
+
+impl LeaderTransfers<'_> {
+    fn find_candidates(&mut self, balance: &BalanceParameters) {
+        let planner = self.planner;
+        let snapshot = &planner.inputs.snapshot;
+        for (group, _, topic, placement) in planner.catalogue.partitions() {
+            let mut replicas = placement.staying();
+            let Some(first) = replicas.next().filter(|it| planner.can_lead(it)) else { continue };
+            let from = first.id.node();
+            let (class, bytes) = balance.cost(group, topic);
+            *self.busy_leaders.entry(from).or_default() +=
+                usize::from(class == PartitionMoveCost::Busy);
+            if snapshot.overrides().pin(group).is_none() {
+                let is_fit = |id| snapshot.leader_rank(group, id) <= NodeImpairment::Probation;
+                let others = replicas.filter(|it| planner.can_lead(it) && is_fit(it.id));
+                let candidate = |to| Candidate { group, topic, from, to, class, bytes };
+                self.candidates.extend(others.map(|other| candidate(other.id)));
+            }
+        }
+        for (position, candidate) in self.candidates.iter().enumerate() {
+            let entry = Reverse((self.cost(candidate), position));
+            self.queues.entry((candidate.from, candidate.to.node())).or_default().push(entry);
+        }
     }
 
-    fn cheapest_transfers(&self, balance: &BalanceParameters) -> LeaderTransfers {
-        let led = self.catalogue.partitions().filter_map(|(group, _, topic, placement)| {
-            let first = placement.staying().next().filter(|first| self.can_lead(first))?;
-            Some((group, topic, placement, first.id.node(), balance.cost(group, topic)))
-        });
-        let led: Vec<_> = led.collect();
-        let mut busy: BTreeMap<NodeId, usize> = BTreeMap::new();
-        for (.., node, (class, _)) in &led {
-            *busy.entry(*node).or_default() += usize::from(*class == PartitionMoveCost::Busy);
-        }
-        let busy = |node: NodeId| busy.get(&node).copied().unwrap_or_default();
-        let mut ways = LeaderTransfers::new();
-        for (group, topic, placement, from, (class, bytes)) in led {
-            if self.inputs.snapshot.overrides().pin(group).is_some() {
-                continue;
-            }
-            let others = placement.staying().skip(1);
-            let is_fit =
-                |id| self.inputs.snapshot.leader_rank(group, id) <= NodeImpairment::Probation;
-            let topic_leaders = |node| self.topic_load(topic, node).leaders;
-            for other in others.filter(|other| self.can_lead(other) && is_fit(other.id)) {
-                let to = other.id.node();
-                let crowds = class == PartitionMoveCost::Busy && busy(to) >= busy(from);
-                let class = if crowds { PartitionMoveCost::BusyOntoBusyNode } else { class };
-                let cost =
-                    (class, TopicSpread::of_move(topic_leaders(from), topic_leaders(to)), bytes);
-                let known = ways.entry(from).or_default();
-                if known.get(&to).is_none_or(|(least, _)| cost < *least) {
-                    let step = Command::PreferLeader { group: group.raw(), replica: other.id };
-                    known.insert(to, (cost, step));
+    fn cost(&self, candidate: &Candidate<'_>) -> TransferCost {
+        let &Candidate { topic, from, class, bytes, .. } = candidate;
+        let to = candidate.to.node();
+        let busy = |node| self.busy_leaders.get(&node).copied().unwrap_or_default();
+        let crowds = class == PartitionMoveCost::Busy && busy(to) >= busy(from);
+        let class = if crowds { PartitionMoveCost::BusyOntoBusyNode } else { class };
+        let [on_source, on_target] = [from, to].map(|node| self.leaders_of(topic, node));
+        (class, TopicSpread::of_move(on_source, on_target), bytes)
+    }
+
+    fn leaders_of(&self, topic: &Topic, node: NodeId) -> usize {
+        let changed = self.topic_leaders.get(&(topic.id, node)).copied();
+        changed.unwrap_or_else(|| self.planner.topic_load(topic, node).leaders)
+    }
+
+    /// Returns the cheapest transfer for each way. Earlier transfers make the others on their way dearer, so a cost is
+    /// renewed when it comes to the front.
+    fn cheapest(&mut self) -> BTreeMap<Way, (TransferCost, usize)> {
+        let mut queues = std::mem::take(&mut self.queues);
+        let cheapest = queues.iter_mut().filter_map(|(way, queue)| {
+            loop {
+                let Reverse((known_cost, position)) = queue.pop()?;
+                let candidate = &self.candidates[position];
+                if !self.moved.contains(&candidate.group) {
+                    let cost = self.cost(candidate);
+                    queue.push(Reverse((cost, position)));
+                    if cost <= known_cost {
+                        return Some((*way, (cost, position)));
+                    }
                 }
             }
-        }
-        ways
+        });
+        let cheapest = cheapest.collect();
+        self.queues = queues;
+        cheapest
     }
 
-    /// Finds the shortest chain of leadership transfers from `start` to a node that leads too few partitions, and
-    /// returns the chain's last transfer. The chain is executed from its end, because making the last transfer never
-    /// lengthens the chain that remains.
-    fn find_leader_transfer(
-        &self,
-        start: NodeId,
-        ways: &LeaderTransfers,
-        tolerance: Tolerance,
-    ) -> Option<Command> {
-        let most = self.loads.leaders(start);
+    /// Finds the shortest chain of transfers from `start` to a node that leads too few partitions, and returns the chain's
+    /// last way. The chain is executed from its end, because making the last transfer never lengthens the chain that
+    /// remains.
+    fn end_of_chain<T>(&self, start: NodeId, ways: &BTreeMap<Way, T>) -> Option<Way> {
         let mut seen = BTreeSet::from([start]);
         let mut queue = VecDeque::from([start]);
         while let Some(node) = queue.pop_front() {
-            for (next, (_, step)) in ways.get(&node).into_iter().flatten() {
-                if tolerance.is_exceeded(most, self.loads.leaders(*next)) {
-                    return Some(step.clone());
+            for (&(_, next), _) in ways.range((node, NodeId(0))..=(node, NodeId(u32::MAX))) {
+                if self.tolerance.is_exceeded(self.leaders[&start], self.leaders[&next]) {
+                    return Some((node, next));
                 }
-                if seen.insert(*next) {
-                    queue.push_back(*next);
+                if seen.insert(next) {
+                    queue.push_back(next);
                 }
             }
         }
         None
+    }
+
+    fn transfer(&mut self, position: usize) -> Command {
+        let Candidate { group, topic, from, to, class, .. } = self.candidates[position];
+        self.moved.insert(group);
+        for (node, change) in [(from, -1), (to.node(), 1)] {
+            let add = |count: &mut usize| *count = count.saturating_add_signed(change);
+            add(self.leaders.entry(node).or_default());
+            let of_topic = self.leaders_of(topic, node);
+            add(self.topic_leaders.entry((topic.id, node)).or_insert(of_topic));
+            if class == PartitionMoveCost::Busy {
+                add(self.busy_leaders.entry(node).or_default());
+            }
+        }
+        Command::PreferLeader { group: group.raw(), replica: to }
+    }
+}
+
+impl Iterator for LeaderTransfers<'_> {
+    type Item = Command;
+
+    fn next(&mut self) -> Option<Command> {
+        let ways = self.cheapest();
+        let direct = ways.iter().filter_map(|(way, ((class, spread, bytes), _))| {
+            let [more, fewer] = [way.0, way.1].map(|node| self.leaders[&node]);
+            let order = (*class, Reverse(more.saturating_sub(fewer)), *spread, *bytes);
+            self.tolerance.is_exceeded(more, fewer).then_some((order, *way))
+        });
+        let way = direct.min().map(|(_, way)| way).or_else(|| {
+            let mut sources: Vec<NodeId> = self.leaders.keys().copied().collect();
+            sources.sort_by_key(|node| Reverse(self.leaders[node]));
+            sources.into_iter().find_map(|node| self.end_of_chain(node, &ways))
+        })?;
+        let (_, position) = ways[&way];
+        Some(self.transfer(position))
     }
 }

@@ -4,7 +4,7 @@
 //! Safety comes first (`repair.rs`), then zones, then disk space, then even numbers of replicas (`moves.rs`) and of
 //! leaders (`leaders.rs`). For a pinned partition, the operator's choice replaces all but safety (`pins.rs`).
 //!
-//! The planner remembers nothing between steps. A move only adds a replica, and a later step drops the replica that is
+//! The planner remembers nothing between plans. A move only adds a replica, and a later step drops the replica that is
 //! then the worst. Both choices use the same measures in the same order, so every move improves the first measure that
 //! it changes, and moving comes to an end.
 
@@ -33,7 +33,7 @@ use joint_changes::may_need_joined_step;
 use space::{DiskLoads, PartitionSizes};
 use std::borrow::Cow;
 use std::cell::OnceCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// What the planner knows besides the catalogue.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -57,6 +57,7 @@ impl PlannerInputs {
         let mut ahead = Cow::Borrowed(catalogue);
         let mut sizes = OnceCell::new();
         let mut steps: Vec<Command> = Vec::new();
+        let mut backlog = Backlog::new(steps_max);
         loop {
             let unfinished = steps.last().filter(|step| may_need_joined_step(&ahead, step));
             if unfinished.is_none() && steps.len() >= steps_max {
@@ -65,7 +66,7 @@ impl PlannerInputs {
             let planner = PlacementPlanner { sizes, ..PlacementPlanner::new(&ahead, self) };
             let mut next = unfinished.and_then(|previous| planner.step_joined_to(previous));
             if next.is_none() && steps.len() < steps_max {
-                next = planner.next_step(balance);
+                next = planner.next_step_with(balance, &mut backlog);
             }
             let Some(step) = next else { break };
             sizes = planner.sizes;
@@ -82,6 +83,19 @@ impl PlannerInputs {
     pub fn blocked_partitions(&self, catalogue: &Catalogue) -> Vec<(GroupId, String)> {
         let planner = PlacementPlanner::new(catalogue, self);
         planner.partitions().filter_map(|it| Some((it.group, planner.why_blocked(it)?))).collect()
+    }
+}
+
+/// The work that a scan of all partitions has found, so that the next steps of the same plan need no scan.
+struct Backlog {
+    len_max: usize,
+    unrepaired: VecDeque<GroupId>,
+    transfers: VecDeque<Command>,
+}
+
+impl Backlog {
+    fn new(len_max: usize) -> Self {
+        Self { len_max, unrepaired: VecDeque::new(), transfers: VecDeque::new() }
     }
 }
 
@@ -172,12 +186,36 @@ impl<'a> PlacementPlanner<'a> {
     }
 
     pub fn next_step(&self, balance: &BalanceParameters) -> Option<Command> {
-        self.next_node_removal()
+        self.next_step_with(balance, &mut Backlog::new(1))
+    }
+
+    fn next_step_with(
+        &self,
+        balance: &BalanceParameters,
+        backlog: &mut Backlog,
+    ) -> Option<Command> {
+        self.next_in(backlog)
+            .or_else(|| self.next_node_removal())
             .or_else(|| self.catalogue.raise_shared_topic())
             .or_else(|| self.unblock_restore())
-            .or_else(|| self.partitions().find_map(|partition| self.repair(partition)))
+            .or_else(|| {
+                let unrepaired = self.partitions().filter(|it| self.repair(*it).is_some());
+                backlog.unrepaired.extend(unrepaired.map(|it| it.group).take(backlog.len_max));
+                self.next_in(backlog)
+            })
             .or_else(|| self.separate_zones())
-            .or_else(|| self.balance(balance))
+            .or_else(|| self.balance(balance, backlog))
+    }
+
+    /// A partition stays in the backlog until it needs no further repair.
+    fn next_in(&self, backlog: &mut Backlog) -> Option<Command> {
+        while let Some(group) = backlog.unrepaired.front() {
+            if let Some(step) = self.partition(*group).and_then(|it| self.repair(it)) {
+                return Some(step);
+            }
+            backlog.unrepaired.pop_front();
+        }
+        backlog.transfers.pop_front()
     }
 
     /// Returns a command that lets a restore continue without a node that is down. The backup still has the records.
@@ -191,8 +229,12 @@ impl<'a> PlacementPlanner<'a> {
         self.catalogue.supports(Feature::RestoreUnfill).then_some(step)
     }
 
-    fn balance(&self, balance: &BalanceParameters) -> Option<Command> {
-        let leaders = || self.balance_leaders(balance, Tolerance::Even);
+    fn balance(&self, balance: &BalanceParameters, backlog: &mut Backlog) -> Option<Command> {
+        let mut leaders = || {
+            let transfers = self.balance_leaders(balance, Tolerance::Even);
+            backlog.transfers.extend(transfers.take(backlog.len_max));
+            self.next_in(backlog)
+        };
         match balance.scope {
             ClusterBalancingMode::Nothing => None,
             ClusterBalancingMode::Leaders => leaders(),
