@@ -3,11 +3,13 @@ their CPU time and the nodes' memory, and fails if a ratio is above its limit. R
 
 import argparse
 import sys
+from collections.abc import Callable
+from functools import partial
 
 from secured import secured_cluster
 
-from . import catalogue, partition, services
-from .measure import Dimension, cpu_ms, idle_ms_per_second, resident_mib
+from . import catalogue, partition, restarts, services
+from .measure import Dimension, Row, cpu_ms, idle_ms_per_second, resident_mib
 
 FACTOR = 10
 RATIO_MAX = 15
@@ -23,10 +25,8 @@ DIMENSIONS = {
     "keys": partition.KEYS,
 }
 
-Row = tuple[str, str]
 
-
-def costs(duramen: str, dimension: Dimension, count: int) -> dict[Row, float]:
+def costs(dimension: Dimension, duramen: str, count: int) -> dict[Row, float]:
     """Each size gets a new cluster, because some operations add objects."""
     with secured_cluster(duramen, 3, dimension.toml) as cluster:
         dimension.grow(cluster, count)
@@ -38,20 +38,28 @@ def costs(duramen: str, dimension: Dimension, count: int) -> dict[Row, float]:
         return found
 
 
+# The smaller size, and what measures a program at a size.
+TRIALS: dict[str, tuple[int, Callable[[str, int], dict[Row, float]]]] = {
+    **{name: (dimension.small, partial(costs, dimension)) for name, dimension in DIMENSIONS.items()},
+    "restarts": (restarts.SMALL, partial(restarts.costs, shares_core=False)),
+    "restarts-on-one-core": (restarts.SMALL, partial(restarts.costs, shares_core=True)),
+}
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(prog="scaling", description=__doc__)
     parser.add_argument("duramen", help="the program under test")
-    parser.add_argument("names", nargs="*", default=list(DIMENSIONS), help=f"some of {', '.join(DIMENSIONS)}")
+    parser.add_argument("names", nargs="*", default=list(TRIALS), help=f"some of {', '.join(TRIALS)}")
     args = parser.parse_args()
-    if unknown := set(args.names) - set(DIMENSIONS):
-        parser.error(f"there is no dimension {', '.join(unknown)}; choose from {', '.join(DIMENSIONS)}")
+    if unknown := set(args.names) - set(TRIALS):
+        parser.error(f"there is no dimension {', '.join(unknown)}; choose from {', '.join(TRIALS)}")
 
     missed = []
     for name in args.names:
-        dimension = DIMENSIONS[name]
-        counts = dimension.small, dimension.small * FACTOR
+        count, measure = TRIALS[name]
+        counts = count, count * FACTOR
         print(f"\n{f'{name}: CPU ms':58}{counts[0]:>10,}{counts[1]:>11,}  ratio")
-        small, large = (costs(args.duramen, dimension, count) for count in counts)
+        small, large = (measure(args.duramen, it) for it in counts)
         for row in small:
             ratio = large[row] / small[row]
             print(f"  {row[0]:48}{row[1]:8}{small[row]:10,.2f}{large[row]:11,.2f}{ratio:7.1f}")

@@ -15,10 +15,11 @@ from confluent_kafka.admin import (  # type: ignore[attr-defined]
     ResourceType,
 )
 from confluent_kafka.cimpl import NewTopic
+from nodes import wait
 
 from secured import PATIENCE_S, SecuredCluster
 
-from .measure import Dimension, Operation, commands, pages, restart
+from .measure import Dimension, Operation, commands, pages
 
 
 def results(futures: dict[Any, Future[Any]]) -> list[Any]:
@@ -44,7 +45,12 @@ def one_record(cluster: SecuredCluster, topic: str) -> Iterator[Operation]:
 
 
 def add_partitions(cluster: SecuredCluster, count: int) -> None:
+    def has_preferred_leaders() -> bool:
+        partitions = cluster.admin.list_topics("wide", PATIENCE_S).topics["wide"].partitions.values()
+        return len(partitions) == count and all(it.leader == it.replicas[0] for it in partitions)
+
     cluster.run(f"topic create wide --partitions {count} --no-wait")
+    wait("the preferred leaders", PATIENCE_S, has_preferred_leaders)
 
 
 def with_partitions(cluster: SecuredCluster, count: int) -> Iterator[Operation]:
@@ -56,7 +62,6 @@ def with_partitions(cluster: SecuredCluster, count: int) -> Iterator[Operation]:
     yield from one_record(cluster, "wide")
     lines = "x\n" * count
     yield Operation("produce to every partition", "command", lambda: cluster.run("produce wide --partition any", lines))
-    yield restart(cluster)
 
 
 def topics_manifest(count: int) -> object:

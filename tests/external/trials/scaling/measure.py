@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from nodes import wait
+from nodes import Node, wait
 
 from costs.cores import CpuTimes
 from secured import PATIENCE_S, SecuredCluster
@@ -17,6 +17,9 @@ REPEAT_SECONDS = 1.5
 IDLE_SECONDS = 4
 # The first checkpoints of new partitions are written within this time.
 SETTLE_SECONDS = 10
+
+# An operation's name and interface.
+Row = tuple[str, str]
 
 
 @dataclass(frozen=True)
@@ -67,14 +70,14 @@ def resident_mib(cluster: SecuredCluster) -> float:
 
 
 class CpuMeter:
-    """Counts the CPU time of all nodes, also across their restarts."""
+    """Counts the CPU time of some nodes, also across their restarts."""
 
-    def __init__(self, cluster: SecuredCluster) -> None:
-        self.cluster, self.began = cluster, time.monotonic()
+    def __init__(self, nodes: list[Node]) -> None:
+        self.nodes, self.began = nodes, time.monotonic()
         self.before = self.by_process()
 
     def by_process(self) -> dict[int, int]:
-        return {node.process.pid: CpuTimes(node).total_ns for node in self.cluster.nodes}
+        return {node.process.pid: CpuTimes(node).total_ns for node in self.nodes}
 
     def ms(self) -> float:
         return sum(ns - self.before.get(pid, 0) for pid, ns in self.by_process().items()) / 1e6
@@ -82,10 +85,14 @@ class CpuMeter:
     def seconds(self) -> float:
         return time.monotonic() - self.began
 
+    def ms_beyond(self, idle: float) -> float:
+        """Subtracts `idle` for each second. At least a tenth remains, because noise must not make the result zero."""
+        return max(self.ms() - idle * self.seconds(), self.ms() / 10)
+
 
 def idle_ms_per_second(cluster: SecuredCluster) -> float:
     time.sleep(SETTLE_SECONDS)
-    meter = CpuMeter(cluster)
+    meter = CpuMeter(cluster.nodes)
     time.sleep(IDLE_SECONDS)
     return meter.ms() / meter.seconds()
 
@@ -96,13 +103,12 @@ def commands_ms() -> float:
 
 
 def cpu_ms(cluster: SecuredCluster, operation: Operation, idle: float) -> float:
-    """Returns the CPU time of one run, in the nodes and in a command, less what idle nodes take meanwhile. At least a
-    tenth of the nodes' time remains, because noise must not make the difference zero."""
+    """Returns the CPU time of one run, in the nodes and in a command, less what idle nodes take meanwhile."""
     if operation.interface:
         operation.run()
-    meter, before, runs = CpuMeter(cluster), commands_ms(), 0
+    meter, before, runs = CpuMeter(cluster.nodes), commands_ms(), 0
     while not runs or meter.seconds() < REPEAT_SECONDS:
         operation.run()
         runs += 1
     own = commands_ms() - before if operation.interface == "command" else 0
-    return (max(meter.ms() - idle * meter.seconds(), meter.ms() / 10) + own) / runs
+    return (meter.ms_beyond(idle) + own) / runs
