@@ -205,10 +205,10 @@ impl Node {
     /// Shuts the node down gracefully. Leadership moves to other nodes, new connections are refused, open requests get
     /// the configured grace period, and the log is flushed and closed.
     ///
-    /// This waits at most `grace` plus a few seconds for the actors, and then at most `grace` for the log. Work that is
-    /// still unfinished is abandoned, which loses no acknowledged record.
+    /// The leaderships, the actors and the log each get at most `grace` plus a few seconds. Work that is still unfinished
+    /// is abandoned, which loses no acknowledged record.
     pub async fn shutdown(self, grace: Duration) {
-        self.hand_over.run().await;
+        self.hand_over.run(grace).await;
         self.ports.close_with_frontends();
         let stop_timeout = grace + 3 * CLOSE_GRACE;
         let stopped = tokio::time::timeout(stop_timeout, self.tree.shutdown());

@@ -20,6 +20,7 @@ pub struct NodeHealthTable {
     local: watch::Sender<Arc<NodeSelfReportedHealth>>,
     /// A lock-free copy of this node's `is_disk_stalled`, which replicas read for each message.
     is_local_disk_stalled: AtomicBool,
+    is_stopping: AtomicBool,
     /// Whether any node in `unhealthy` has a full disk. The flag is cached because leaders read it for each proposal.
     is_any_disk_full: AtomicBool,
     /// The health reports of all unhealthy nodes, which may include this node.
@@ -50,7 +51,8 @@ impl NodeHealthTable {
     }
 
     /// Publishes this node's health report. `me` is this node's id, or `None` until it has joined a cluster.
-    pub fn set_own(&self, me: Option<NodeId>, condition: NodeSelfReportedHealth) {
+    pub fn set_own(&self, me: Option<NodeId>, mut condition: NodeSelfReportedHealth) {
+        condition.is_on_probation |= self.is_stopping.load(Ordering::Relaxed);
         if let Some(me) = me {
             self.learn(me, condition.clone());
         }
@@ -58,6 +60,11 @@ impl NodeHealthTable {
         if *self.own() != condition {
             self.local.send_replace(Arc::new(condition));
         }
+    }
+
+    /// Puts this node on probation from its next report on, so that no leadership returns to it while it stops.
+    pub fn note_stopping(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
     }
 
     /// Returns a node's latest health report, even if that node is now unreachable.

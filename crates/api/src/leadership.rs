@@ -7,11 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 /// The maximum number of this node's replicas that may stand for election at once. A thousand concurrent elections
 /// would slow each other down until all of them time out and restart.
 const CONCURRENT_ELECTIONS_MAX: usize = 32;
+/// The maximum number of planned leadership transfers that a node has in progress. Each writes votes on all replicas, and
+/// more would occupy all threads of the log pool.
+pub const CONCURRENT_TRANSFERS_MAX: usize = 16;
 
 /// How long a response may be delayed so that it can name a newly elected leader. The time is counted from the start of
 /// the election.
@@ -40,6 +43,9 @@ pub struct Leadership {
     /// A counter that increases whenever the table of known leaders changes, in order to wake subscribers.
     changes: watch::Sender<u64>,
     election_permits_in_use: Arc<AtomicUsize>,
+    /// As many permits again are reserved for partitions that are in use, which therefore do not wait behind idle ones.
+    reserved_permits_in_use: Arc<AtomicUsize>,
+    transfer_turns: Arc<Semaphore>,
     /// The monotonic time, in milliseconds, until which this node is considered starved of CPU. It is extended whenever
     /// one of the node's timers fires late.
     starved_until_ms: AtomicU64,
@@ -114,6 +120,8 @@ impl Leadership {
             clock,
             changes: watch::channel(0).0,
             election_permits_in_use: Arc::default(),
+            reserved_permits_in_use: Arc::default(),
+            transfer_turns: Arc::new(Semaphore::new(CONCURRENT_TRANSFERS_MAX)),
             starved_until_ms: AtomicU64::default(),
             has_undelivered_entries: AtomicBool::new(false),
         }
@@ -175,10 +183,19 @@ impl Leadership {
 
     /// Returns a permit for a local replica to stand for election, or `None` while too many replicas hold one. The
     /// controller's replica always gets a permit, because all other groups depend on the controller.
-    pub fn stand(&self, group: GroupId) -> Option<ElectionPermit> {
-        let before = self.election_permits_in_use.fetch_add(1, Ordering::AcqRel);
-        let standing = ElectionPermit(Arc::clone(&self.election_permits_in_use));
-        (before < CONCURRENT_ELECTIONS_MAX || group == GroupId::CONTROLLER).then_some(standing)
+    pub fn stand(&self, group: GroupId, is_in_use: bool) -> Option<ElectionPermit> {
+        let take = |in_use: &Arc<AtomicUsize>| {
+            let before = in_use.fetch_add(1, Ordering::AcqRel);
+            let permit = ElectionPermit(Arc::clone(in_use));
+            (before < CONCURRENT_ELECTIONS_MAX || group == GroupId::CONTROLLER).then_some(permit)
+        };
+        let reserved = || if is_in_use { take(&self.reserved_permits_in_use) } else { None };
+        take(&self.election_permits_in_use).or_else(reserved)
+    }
+
+    /// Returns the queue in which this node's leaders wait before a planned transfer.
+    pub fn transfer_turns(&self) -> Arc<Semaphore> {
+        Arc::clone(&self.transfer_turns)
     }
 
     /// Records a report about the leader of a Raft group. A report from an older term is ignored. A report without a
@@ -374,12 +391,14 @@ mod tests {
     fn so_many_stand_for_election_at_a_time_and_the_controller_always_may() {
         let table = Leadership::default();
         let mut standing: Vec<_> =
-            (0..CONCURRENT_ELECTIONS_MAX).map(|_| table.stand(GroupId::LOG)).collect();
+            (0..CONCURRENT_ELECTIONS_MAX).map(|_| table.stand(GroupId::LOG, false)).collect();
         assert!(standing.iter().all(Option::is_some));
-        assert!(table.stand(GroupId::LOG).is_none());
-        assert!(table.stand(GroupId::CONTROLLER).is_some());
+        assert!(table.stand(GroupId::LOG, false).is_none());
+        let in_use: Vec<_> = std::iter::from_fn(|| table.stand(GroupId::LOG, true)).collect();
+        assert_eq!(in_use.len(), CONCURRENT_ELECTIONS_MAX, "idle partitions hold up no other");
+        assert!(table.stand(GroupId::CONTROLLER, false).is_some());
         standing.pop();
-        assert!(table.stand(GroupId::LOG).is_some(), "a refused one takes no place");
+        assert!(table.stand(GroupId::LOG, false).is_some(), "a refused one takes no place");
     }
 
     #[test]

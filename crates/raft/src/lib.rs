@@ -43,7 +43,7 @@ pub use partition::PartitionRaft;
 pub use policy::TargetMembers;
 pub use policy::{
     GroupEnvironment, GroupPolicy, GroupView, HeartbeatTiming, NodeHeartbeatTable, PolicyEffect,
-    ResignReason, TransferReason,
+    ResignReason, TransferReason, Turn,
 };
 pub use reconcile::{LedGroup, MembershipReconcileAction, reconcile};
 pub use term_runs::RunLengthEncodedRaftTerms;

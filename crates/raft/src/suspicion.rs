@@ -90,9 +90,9 @@ impl PartitionRaft {
 
     /// Returns whether this replica, which suspects its leader, should ignore another candidate's pre-vote request.
     ///
-    /// If the candidate's log is behind this replica's, the request is ignored and this replica starts an election at
-    /// once. If the logs are equal, the request is ignored if this replica is earlier in the election order. Otherwise
-    /// both replicas would pass the pre-vote and split the real vote.
+    /// It does if the candidate's log is behind this replica's, or if the logs are equal and this replica is earlier in
+    /// the election order. Otherwise both would pass the pre-vote and split the real vote. This replica then starts an
+    /// election at once, because it may have been waiting for a permit, and the candidate would hold its own in vain.
     pub(super) fn campaigns_instead_of(&mut self, request: &PeerMessage) -> bool {
         if request.kind != PeerKind::PreVote {
             return false;
@@ -103,10 +103,11 @@ impl PartitionRaft {
         let log = &self.engine.raft.raft_log;
         let mine = (Term(log.last_term()), RaftIndex(log.last_index()));
         let theirs = (request.log_term, request.index);
-        if theirs < mine {
+        let goes_first = theirs == mine && is_before;
+        if theirs < mine || goes_first && self.role() == Role::Follower {
             self.campaign_now();
         }
-        theirs < mine || theirs == mine && is_before
+        theirs < mine || goes_first
     }
 
     fn campaign_now(&mut self) {

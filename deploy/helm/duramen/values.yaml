@@ -20,7 +20,7 @@ leaveBeforeScaleIn: true
 healthyBeforeUpgrade: true
 # How long a rolling restart pauses after a node has caught up.
 minReadySeconds: 10
-# Must exceed the setting shutdown.grace (10 s) by at least 10.
+# Must be at least twice the setting shutdown.grace (10 s), plus 10.
 terminationGracePeriodSeconds: 30
 clusterDomain: cluster.local
 # Each node advertises a service of its own, so that clients need not wait for DNS caches after a restart.

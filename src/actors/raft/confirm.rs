@@ -26,6 +26,7 @@ impl RaftActor {
         }
         let timeout_ticks = self.plan.options.election_ticks * CONFIRM_TIMEOUT_ELECTIONS;
         let Some(read) = self.reads.enqueue(reply, timeout_ticks) else { return };
+        self.was_read = true;
         self.wake();
         if let Some(raft) = &mut self.raft {
             raft.read_index(read);

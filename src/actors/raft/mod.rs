@@ -36,6 +36,7 @@ mod tail;
 mod ticks;
 mod traces;
 mod transactions;
+mod turns;
 mod writes;
 
 pub use crate::partition::sequences::{BatchTransactionInfo, RecoveredProducerState};
@@ -68,7 +69,7 @@ use duramen_history::FollowerProgressTracker;
 use duramen_hooks::coverage_point;
 use duramen_hooks::raft_events::RaftEvent;
 use duramen_log::{Entry, EntryPayload, LogView, Placed, ResetTo};
-use duramen_model::{Disposition, Durability, RaftIndex};
+use duramen_model::{Disposition, Durability, Offset, RaftIndex};
 use duramen_observe::{Mail, Wait};
 use duramen_raft::{
     GroupPolicy, HardState, LogStartAfterSnapshot, PartitionRaft, RaftEntryContent,
@@ -168,6 +169,11 @@ pub struct RaftActor {
     target_confirmation: Option<ConfirmationRequest>,
     /// Permission to stand for election, and the tick at which it was given.
     election_permit: Option<(ElectionPermit, u64)>,
+    /// The high watermark when the group was last quiesced. The partition is in use while it has a higher one.
+    idle_watermark: Offset,
+    /// Whether the replica has had a linearizable read since then, which also counts as use.
+    was_read: bool,
+    turn: turns::TransferTurn,
     /// The progress of followers, tracked only while the replica has or creates cold files.
     followers: FollowerProgressTracker,
     copies: copies::CopyTracker,
@@ -228,6 +234,9 @@ impl RaftActor {
             policy: GroupPolicy::default(),
             target_confirmation: None,
             election_permit: None,
+            idle_watermark: Offset(0),
+            was_read: false,
+            turn: turns::TransferTurn::default(),
             queued_pump: None,
             is_linger_requested: false,
             has_lingered: false,

@@ -1,5 +1,6 @@
 //! Gives the [`GroupPolicy`] its inputs, and carries out its effects.
 
+use super::turns::TransferTurn;
 use super::{RaftActor, RaftPlan};
 use duramen_api::cluster_observer::ClusterObserver;
 use duramen_hooks::coverage_point;
@@ -25,6 +26,7 @@ impl RaftActor {
             tick: self.ticks,
             leads: self.published_role.role == Some(Role::Leader),
             is_disk_full: self.disk_full_reason.is_some(),
+            turn: self.turn.state(),
         };
         Some((&mut self.policy, view))
     }
@@ -46,7 +48,8 @@ impl RaftActor {
         let is_confirmed =
             self.target_confirmation.is_some_and(|it| confirmations.is_confirmed(it));
         let confirmed_targets = is_confirmed.then(|| self.plan.targets());
-        self.run_policy(|policy, view| policy.reconcile(view, confirmed_targets));
+        let is_in_use = self.is_in_use();
+        self.run_policy(|policy, view| policy.reconcile(view, confirmed_targets, is_in_use));
     }
 
     pub(super) fn carry_out(&mut self, effect: PolicyEffect) {
@@ -75,6 +78,10 @@ impl RaftActor {
                     "reason" => reason.as_str());
                 coverage_point!("sick.leader-hands-over", reason == TransferReason::UnhealthyNode);
                 raft.transfer(to);
+                self.take_free_turn();
+            }
+            PolicyEffect::QueueTransfer { after_ticks } => {
+                self.turn = TransferTurn::Wanted { after_ticks }
             }
             PolicyEffect::Resign(reason) => {
                 warn!(self.env.logger(), "resigning as leader"; "reason" => reason.as_str());
@@ -133,6 +140,10 @@ impl GroupEnvironment for RaftPlan {
     fn must_wait(&self, change: &VoterChange<'_>) -> bool {
         let catalogue = self.live.image.now();
         change.must_wait(&catalogue, &catalogue.overrides)
+    }
+
+    fn has_free_turn(&self) -> bool {
+        self.live.leaders.transfer_turns().available_permits() > 0
     }
 
     fn planned_incarnation(&self) -> u32 {

@@ -18,6 +18,7 @@ impl RaftActor {
         if message.kind == PeerKind::Quiesce {
             return self.quiesce(&message);
         }
+        self.was_read |= message.kind == PeerKind::ReadIndex;
         // A late response to the last heartbeat must not wake a leader that has quiesced (stopped ticking).
         if message.kind != PeerKind::HeartbeatAnswer {
             self.wake();

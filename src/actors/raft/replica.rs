@@ -75,6 +75,9 @@ impl RaftActor {
         if leader.is_some() {
             self.election_permit = None;
         }
+        if leader.is_some_and(|leader| leader != self.plan.me) {
+            self.turn.end();
+        }
         self.published_role.are_members_current = self.published_role.are_members_current
             || *self.published_role.members == *raft.membership();
         let is_same = self.published_role.role == Some(role)

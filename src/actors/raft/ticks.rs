@@ -3,8 +3,8 @@
 use super::RaftContext;
 use super::{RaftActor, RaftOptions, RaftPlan};
 use duramen_api::conditions::NodeImpairment;
-use duramen_model::{PeerMessage, RaftIndex, Term};
-use duramen_raft::{PartitionRaft, PolicyEffect, Role};
+use duramen_model::{GroupId, PeerMessage, RaftIndex, ReplicaId, Term};
+use duramen_raft::{GroupEnvironment, PartitionRaft, PolicyEffect, Role};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -38,6 +38,11 @@ impl RaftActor {
             !is_idle_alone || self.plan.wanted.load().voters.iter().any(|one| *one != self.plan.me);
         let is_needed = self.raft.is_some() && has_work && !self.policy.idling.is_quiesced();
         self.plan.published.set_quiet(self.policy.idling.is_quiesced());
+        if self.policy.idling.is_quiesced() {
+            self.idle_watermark = self.plan.published.high_watermark();
+            self.was_read = false;
+        }
+        self.update_turn(is_needed, context);
         self.update_leader_entry(leads, is_needed);
         if !is_needed {
             if self.tick_timer.take().is_some() {
@@ -100,7 +105,8 @@ impl RaftActor {
             self.publish_progress();
         }
         let has_work = self.has_pending_io() || !self.proposals.is_idle();
-        self.run_policy(|policy, view| policy.quiesce_if_idle(view, has_work));
+        let is_in_use = self.is_in_use();
+        self.run_policy(|policy, view| policy.quiesce_if_idle(view, has_work, is_in_use));
         // Only a tick lengthens the stride, so that messages cannot keep postponing the timer.
         let stride = self.stride_max();
         self.skipped_ticks = stride - 1;
@@ -171,15 +177,28 @@ impl RaftActor {
             .take_if(|(_, since)| self.ticks.saturating_sub(*since) > timeout_ticks);
         let is_about_to = self.election_permit.is_none()
             && self.raft.as_ref().is_some_and(PartitionRaft::is_about_to_campaign);
-        !is_about_to || self.request_election_permit()
+        // Without a majority, the replica only sends pre-votes, and would hold its permit for as long as the outage lasts.
+        !is_about_to || !self.reaches_majority() || self.request_election_permit()
+    }
+
+    fn reaches_majority(&self) -> bool {
+        let reaches = |id: ReplicaId| id == self.plan.me || self.plan.reaches(id.node());
+        self.raft.as_ref().is_some_and(|raft| raft.membership().has_majority(reaches))
     }
 
     /// Tries to acquire a permit to stand for election. Returns `false` if too many of this node's replicas already
     /// hold one.
     pub(super) fn request_election_permit(&mut self) -> bool {
-        let permit = self.plan.live.leaders.stand(self.plan.group);
+        let permit = self.plan.live.leaders.stand(self.plan.group, self.is_in_use());
         self.election_permit = permit.map(|permit| (permit, self.ticks));
         self.election_permit.is_some()
+    }
+
+    /// Returns whether clients have used the group since it was last quiesced. The controller is always in use.
+    pub(super) fn is_in_use(&self) -> bool {
+        self.was_read
+            || self.plan.group == GroupId::CONTROLLER
+            || self.plan.published.high_watermark() > self.idle_watermark
     }
 
     /// Returns whether a read or a write keeps this replica from quiescing. Ticks drive the retries and timeouts of reads.

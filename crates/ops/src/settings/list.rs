@@ -480,7 +480,8 @@ settings! {
     /// Graceful shutdown.
     #[derive(Eq)]
     shutdown: ShutdownSettings {
-        /// Time that in-flight requests are given to finish when the node shuts down.
+        /// Time that in-flight requests are given to finish when the node shuts down. A node with many leaderships first
+        /// gets as long to transfer them.
         grace: Duration = secs(10), in secs(0)..=hours(1);
     }
 

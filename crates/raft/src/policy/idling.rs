@@ -3,11 +3,11 @@
 //!
 //! Between its last entry and then, the leader *pauses* its heartbeats, and [`super::node_heartbeats`] stand in.
 //!
-//! A replica wakes for a request, for a peer's message, for new targets, and when its leader is lost. The `wakes_for_`
-//! methods decide about the other events.
+//! A replica wakes for a request, for a peer's message, for new targets, for its [`Turn`], and when its leader is lost.
+//! The `wakes_for_` methods decide about the other events.
 
 use super::promotions::has_possible_step;
-use super::{GroupView, PolicyEffect};
+use super::{GroupView, PolicyEffect, Turn};
 use crate::{ReplicaProgress, Role};
 use duramen_hooks::injected::{InjectedBug, is_injected};
 use duramen_model::{GroupId, NodeId, PeerKind, PeerMessage, RaftIndex, ReplicaId};
@@ -15,6 +15,18 @@ use std::time::Duration;
 
 /// The time for which a Raft group must be idle before it quiesces, in election timeouts.
 pub(super) const QUIESCE_AFTER_ELECTIONS: u32 = 3;
+/// The same time in heartbeat intervals, if no client has used the group since it last quiesced. A restart or a failover
+/// wakes thousands of such groups at once.
+const UNUSED_QUIESCE_AFTER_HEARTBEATS: usize = 2;
+
+/// What decides whether a leader may quiesce, besides the state of its group.
+#[derive(Clone, Copy)]
+pub(super) struct Activity {
+    pub has_work: bool,
+    pub is_in_use: bool,
+    /// Whether the next step is a transfer that only waits for its turn, which will wake the leader.
+    pub is_queued: bool,
+}
 
 #[derive(Debug, Default)]
 pub struct IdleTracker {
@@ -59,24 +71,37 @@ impl IdleTracker {
         now < self.pause_until
     }
 
-    pub(super) fn on_tick(&mut self, view: &GroupView<'_>, has_work: bool) -> Option<PolicyEffect> {
+    pub(super) fn on_tick(
+        &mut self,
+        view: &GroupView<'_>,
+        activity: Activity,
+    ) -> Option<PolicyEffect> {
+        let Activity { has_work, is_in_use, is_queued } = activity;
         let raft = view.raft;
         let is_still_idle = !has_work
             && view.is_idle_leader()
             && std::mem::replace(&mut self.idle_index, raft.last()) == raft.last();
         self.idle_ticks = if is_still_idle { self.idle_ticks + 1 } else { 0 };
-        if self.idle_ticks < u64::from(QUIESCE_AFTER_ELECTIONS) * view.election_ticks() {
+        let ticks_min = if is_in_use {
+            u64::from(QUIESCE_AFTER_ELECTIONS) * view.election_ticks()
+        } else {
+            (UNUSED_QUIESCE_AFTER_HEARTBEATS * raft.config.heartbeat_ticks) as u64
+        };
+        if self.idle_ticks < ticks_min {
             return None;
         }
         if !raft.is_idle_without(|replica| !view.is_reachable(replica)) {
             return None; // no later heartbeat would make up for a lost commit notice
         }
-        let followers: Vec<_> =
-            view.followers().filter(|it| view.is_reachable(it.replica)).collect();
+        let (followers, unreachable): (Vec<_>, Vec<_>) =
+            view.followers().partition(|it| view.is_reachable(it.replica));
+        if !is_in_use && unreachable.iter().any(|follower| follower.is_active) {
+            return None; // only the next check of the quorum notices that it is gone
+        }
         if !followers.iter().all(|follower| follower.is_active) {
             return None; // a follower that gets no message keeps ticking, and would wake the rest
         }
-        if has_possible_step(view) {
+        if !is_queued && has_possible_step(view) {
             return None; // only ticks execute it
         }
         self.is_quiesced = true;
@@ -148,7 +173,7 @@ impl GroupView<'_> {
         self.raft.is_settled_without(|replica| !is_reachable(replica))
             // Only ticks make a leader step down or hand over.
             && (self.raft.membership().has_majority(is_reachable) || is_injected(InjectedBug::QuietWithoutMajority))
-            && !self.is_sick_leader()
+            && (!self.is_sick_leader() || self.turn == Turn::Queued && self.is_only_in_maintenance())
             && !self.is_disk_full
             && (!self.is_full_leader() || self.successor_with_space().is_none())
             // No message announces that the catalogue has caught up, unless the targets change.

@@ -11,10 +11,11 @@ mod transfers;
 mod view;
 
 pub use node_heartbeats::{HeartbeatTiming, NodeHeartbeatTable};
-pub use view::{GroupEnvironment, GroupView, TargetMembers};
+pub use view::{GroupEnvironment, GroupView, TargetMembers, Turn};
 
 use super::MembershipChange;
 use duramen_model::{NodeId, PeerMessage, ReplicaId};
+use idling::Activity;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +28,10 @@ pub enum PolicyEffect {
     ConfirmTargets,
     Change(MembershipChange),
     Transfer(ReplicaId, TransferReason),
+    /// Wait for this long, and then for a [`Turn`].
+    QueueTransfer {
+        after_ticks: u64,
+    },
     /// Stop leading without a successor.
     Resign(ResignReason),
     /// Send these notices, which ask the followers to stop ticking too.
@@ -85,13 +90,19 @@ impl GroupPolicy {
         &mut self,
         view: &GroupView<'_>,
         confirmed_targets: Option<Arc<TargetMembers>>,
+        is_in_use: bool,
     ) -> Vec<PolicyEffect> {
-        let mut effects = self.promotions.advance(view, confirmed_targets);
-        effects.retain(|effect| match effect {
-            PolicyEffect::Transfer(to, _) => self.transfers.may_hand_back(view, *to),
-            _ => true,
+        let effects = self.promotions.advance(view, confirmed_targets).into_iter();
+        let due = effects.filter_map(|effect| match effect {
+            PolicyEffect::Transfer(to, _) => self.transfers.hand_back_if_due(view, to, is_in_use),
+            effect => Some(effect),
         });
-        effects
+        due.collect()
+    }
+
+    /// Returns whether the transfer for which this replica has queued is still due.
+    pub fn needs_turn(&self, view: &GroupView<'_>) -> bool {
+        view.is_sick_leader() || view.leads && self.transfers.is_hand_back_due()
     }
 
     pub fn on_targets_changed(&mut self) {
@@ -113,13 +124,17 @@ impl GroupPolicy {
             && view.can_rely_on_nodes(is_mutual)
     }
 
-    /// Call this at each tick. `has_work` says whether a request or a write is in progress.
+    /// Call this at each tick. `has_work` says whether a request or a write is in progress, and `is_in_use` whether
+    /// there was one since the group last quiesced.
     pub fn quiesce_if_idle(
         &mut self,
         view: &GroupView<'_>,
         has_work: bool,
+        is_in_use: bool,
     ) -> Option<PolicyEffect> {
-        let effect = self.idling.on_tick(view, has_work || self.transfers.awaits_hand_back())?;
+        let is_queued = view.turn == Turn::Queued && self.needs_turn(view);
+        let has_work = has_work || !is_queued && self.transfers.awaits_hand_back();
+        let effect = self.idling.on_tick(view, Activity { has_work, is_in_use, is_queued })?;
         self.promotions.end_round(); // only ticks would end it
         Some(effect)
     }

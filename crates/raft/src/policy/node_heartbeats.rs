@@ -87,6 +87,11 @@ impl NodeHeartbeatTable {
         previous.is_none_or(|at| timing.is_silent(now.saturating_sub(at)))
     }
 
+    /// Returns whether a group has a leader on this node that has not quiesced.
+    pub fn is_ticking(&self, group: GroupId) -> bool {
+        self.leader_ticks.contains_key(&group)
+    }
+
     /// Forgets a leader whose followers expect no more signs of life.
     pub fn forget_leader(&mut self, group: GroupId) {
         self.leader_ticks.remove(&group);

@@ -5,7 +5,7 @@
 //! successor, and the old leader still sends a vote or an acknowledgement only after persisting it.
 
 use super::leader_losses::LeaderLosses;
-use super::{GroupView, PolicyEffect, ResignReason, TransferReason};
+use super::{GroupView, PolicyEffect, ResignReason, TransferReason, Turn};
 use duramen_model::{NodeId, PeerKind, PeerMessage, ReplicaId};
 
 /// The delay before leadership returns to the preferred leader once it is able to lead, in election timeouts. The delay
@@ -32,6 +32,8 @@ pub struct Transfers {
     pub leader_losses: LeaderLosses,
     /// The preferred leader, and the tick since which it has been ready to take over.
     hand_back: Option<(ReplicaId, u64)>,
+    /// Whether the transfer to the preferred leader is due as soon as this replica's turn comes.
+    awaits_turn: bool,
     /// The number of transfers that this leader has attempted since its node became sick.
     attempts: u32,
     next_attempt_tick: u64,
@@ -40,12 +42,17 @@ pub struct Transfers {
 }
 
 impl Transfers {
-    /// Returns whether it is time to transfer leadership to the preferred replica `to`. The caller has already found
-    /// that replica able to lead.
-    pub(super) fn may_hand_back(&mut self, view: &GroupView<'_>, to: ReplicaId) -> bool {
+    /// Transfers leadership to the preferred replica `to`, if it is time. The caller has already found that replica able
+    /// to lead.
+    pub(super) fn hand_back_if_due(
+        &mut self,
+        view: &GroupView<'_>,
+        to: ReplicaId,
+        is_in_use: bool,
+    ) -> Option<PolicyEffect> {
         // Check the connection too, because Raft still counts a stopped replica as active for an election timeout.
         if !view.is_reachable(to) {
-            return false;
+            return None;
         }
         let wave = view.group().partition().map_or(0, |(_, number)| number % HAND_BACK_WAVES);
         let backoff_ticks = self.leader_losses.delay_ticks(to.node(), view.raft.term());
@@ -53,16 +60,26 @@ impl Transfers {
             + u64::from(wave) * HAND_BACK_WAVE_TICKS;
         let is_leaving = !view.env.targets().voters.contains(&view.me());
         self.hand_back.take_if(|(successor, _)| *successor != to);
+        self.awaits_turn &= self.hand_back.is_some();
         let (_, since) = *self.hand_back.get_or_insert((to, view.tick));
-        let is_due = is_leaving || view.tick >= since + delay_ticks;
-        if is_due {
+        let ticks_left = (since + delay_ticks).saturating_sub(view.tick);
+        let has_waited = ticks_left == 0 || self.awaits_turn && view.turn == Turn::Held;
+        if is_leaving || has_waited && view.has_turn() {
             self.cancel_hand_back(); // if the transfer fails, wait just as long before retrying
+            return Some(PolicyEffect::Transfer(to, TransferReason::Placement));
         }
-        is_due
+        // A group that no client uses sleeps through the delay too.
+        let queues = view.turn == Turn::None && (has_waited || !is_in_use);
+        self.awaits_turn |= queues || has_waited;
+        queues.then_some(PolicyEffect::QueueTransfer { after_ticks: ticks_left })
     }
 
     pub(super) fn awaits_hand_back(&self) -> bool {
         self.hand_back.is_some()
+    }
+
+    pub(super) fn is_hand_back_due(&self) -> bool {
+        self.awaits_turn && self.awaits_hand_back()
     }
 
     pub fn cancel_hand_back(&mut self) {
@@ -88,6 +105,10 @@ impl Transfers {
             return None;
         }
         let successor = view.successor_of_sick_leader()?;
+        if view.is_only_in_maintenance() && !view.has_turn() {
+            return (view.turn == Turn::None)
+                .then_some(PolicyEffect::QueueTransfer { after_ticks: 0 });
+        }
         self.attempts = self.attempts.saturating_add(1);
         self.next_attempt_tick = view.tick + ATTEMPT_ELECTIONS * view.election_ticks();
         let condition = view.env.own_condition();

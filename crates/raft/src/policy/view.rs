@@ -1,7 +1,7 @@
 //! The input of a replica's decisions: its Raft state, and what its node knows about the cluster.
 
 use crate::{PartitionRaft, ReplicaProgress};
-use duramen_metadata::cluster::view::{ClusterSnapshot, NodeSelfReportedHealth};
+use duramen_metadata::cluster::view::{ClusterSnapshot, NodeImpairment, NodeSelfReportedHealth};
 use duramen_metadata::cluster::zone_tolerance::VoterChange;
 use duramen_model::{GroupId, NodeId, ReplicaId};
 use std::sync::Arc;
@@ -27,6 +27,8 @@ pub trait GroupEnvironment {
     fn targets(&self) -> Arc<TargetMembers>;
     /// Returns [`VoterChange::must_wait`] for the node's catalogue.
     fn must_wait(&self, change: &VoterChange<'_>) -> bool;
+    /// Returns whether the node has so few leadership transfers in progress that another may begin.
+    fn has_free_turn(&self) -> bool;
     /// Returns the highest replica incarnation in the catalogue from which the targets come.
     fn planned_incarnation(&self) -> u32;
 }
@@ -40,6 +42,16 @@ pub struct GroupView<'a> {
     pub leads: bool,
     /// Whether the replica's log rejects writes for lack of space.
     pub is_disk_full: bool,
+    pub turn: Turn,
+}
+
+/// A leader's place among the planned leadership transfers of its node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Turn {
+    None,
+    /// The replica will be woken when its turn comes.
+    Queued,
+    Held,
 }
 
 impl GroupView<'_> {
@@ -81,6 +93,16 @@ impl GroupView<'_> {
         self.leads
             && self.env.own_condition().must_hand_over()
             && !self.raft.membership().is_alone(self.me())
+    }
+
+    /// Returns whether maintenance is all that makes this node unfit to lead. It still serves, so its leaders take turns.
+    pub(super) fn is_only_in_maintenance(&self) -> bool {
+        self.env.own_condition().impairment() == NodeImpairment::Maintenance
+    }
+
+    /// Returns whether a planned transfer may begin now.
+    pub(super) fn has_turn(&self) -> bool {
+        self.turn == Turn::Held || self.turn == Turn::None && self.env.has_free_turn()
     }
 
     /// Returns whether this replica leads although its disk is full. The node's condition counts too, because an idle

@@ -96,6 +96,14 @@ fn of_two_simultaneous_candidates_only_the_second_withdraws() {
 }
 
 #[test]
+fn a_first_candidate_that_waits_for_a_permit_stands_when_the_second_does() {
+    let mut first = follower_of_two();
+    first.suspect_leader(in_turn(&[1, 3]), false);
+    first.receive(&asks_for_a_vote(0)).expect("fine");
+    assert_eq!(kinds(&settle(&mut first)), [PeerKind::PreVote; 2]);
+}
+
+#[test]
 fn a_candidate_that_lacks_entries_is_replaced_at_once() {
     let mut misses = follower_of_two();
     let mut append = message(PeerKind::Append, 2, 1, 1);

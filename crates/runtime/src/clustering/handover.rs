@@ -2,15 +2,20 @@
 
 use duramen_actors::groups::Groups;
 use duramen_actors::raft::Transfer;
+use duramen_api::leadership::CONCURRENT_TRANSFERS_MAX;
 use duramen_api::live::LiveCluster;
 use duramen_model::GroupId;
 use duramen_net::listener::ConnectionCounters;
+use futures_util::{StreamExt, stream};
 use slog::{Logger, info, warn};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum time to wait for other nodes to take over leadership. After this time, the node stops anyway.
+/// The maximum time to wait for another node to take over a leadership. After this time, the node stops anyway.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The number of leaderships that a node transfers all at once. More take turns, because a partition accepts no writes
+/// during its transfer, and thousands of elections would slow each other down.
+const UNPACED_TRANSFERS_MAX: usize = 64;
 /// The delay before a leadership transfer is retried, in case the chosen successor did not respond.
 const RETRY_DELAY: Duration = Duration::from_millis(300);
 /// The time for which a stopping node keeps serving Kafka clients after it has transferred leadership. Its responses
@@ -35,15 +40,19 @@ impl ShutdownLeadershipTransfer {
         led.filter(|(_, known)| has_others(known)).map(|(group, _)| group).collect()
     }
 
-    /// Transfers every leadership that another node can take, giving up after `HAND_OVER_TIMEOUT`. Then gives clients time
-    /// to learn the new leaders.
-    pub async fn run(&self) {
+    /// Transfers every leadership that another node can take, giving up after `HAND_OVER_TIMEOUT`. Many leaderships first
+    /// get up to `grace` to move in turn. Then gives clients time to learn the new leaders.
+    pub async fn run(&self, grace: Duration) {
         let led = self.transferable_groups();
         let count = led.len();
         if count == 0 {
             return;
         }
         info!(self.logger, "transferring leadership to other nodes"; "groups" => count);
+        if count > UNPACED_TRANSFERS_MAX {
+            self.live.conditions.note_stopping();
+            let _ = tokio::time::timeout(grace, self.transfer_in_turn(led.clone())).await;
+        }
         let handed_over = async {
             self.until_nothing_is_led().await;
             // Wait for the new leaders to be elected before the node starts to drain. Responses to clients are delayed
@@ -65,6 +74,39 @@ impl ShutdownLeadershipTransfer {
         }
     }
 
+    /// Transfers each leadership once, idle ones last. Gives up if the other nodes take none.
+    async fn transfer_in_turn(&self, mut led: Vec<GroupId>) {
+        led.sort_by_cached_key(|group| !self.groups.heartbeats.lock().is_ticking(*group));
+        let transfer = |group| tokio::time::timeout(HAND_OVER_TIMEOUT, self.transfer(group));
+        let mut transfers =
+            stream::iter(led).map(transfer).buffer_unordered(CONCURRENT_TRANSFERS_MAX);
+        let mut failures_in_a_row = 0;
+        while failures_in_a_row < CONCURRENT_TRANSFERS_MAX
+            && let Some(outcome) = transfers.next().await
+        {
+            failures_in_a_row = if outcome.is_ok() { 0 } else { failures_in_a_row + 1 };
+        }
+    }
+
+    /// Transfers a leadership, and waits until another node has it.
+    async fn transfer(&self, group: GroupId) {
+        self.request_transfer(group);
+        let has_moved = |_: &u64| {
+            self.live
+                .leaders
+                .of(group)
+                .is_none_or(|it| it.leader.is_some() && it.led_here.is_none())
+        };
+        drop(self.live.leaders.changes().wait_for(has_moved).await);
+    }
+
+    fn request_transfer(&self, group: GroupId) {
+        if let Some(here) = self.groups.get(group) {
+            // Ignore a failure to send. A raft actor that accepts no messages will soon lose leadership anyway.
+            let _ = here.raft.tell(Transfer { to: None });
+        }
+    }
+
     /// Transfers to other nodes any leadership that this node regains while it is shutting down.
     pub async fn keep_transferring(&self) {
         let mut changes = self.live.leaders.changes();
@@ -81,10 +123,7 @@ impl ShutdownLeadershipTransfer {
             if led.is_empty() {
                 return;
             }
-            for here in led.into_iter().filter_map(|group| self.groups.get(group)) {
-                // Ignore a failure to send. A raft actor that accepts no messages will soon lose leadership anyway.
-                let _ = here.raft.tell(Transfer { to: None });
-            }
+            led.into_iter().for_each(|group| self.request_transfer(group));
             let gone = changes.wait_for(|_| self.transferable_groups().is_empty());
             if let Ok(seen) = tokio::time::timeout(RETRY_DELAY, gone).await {
                 drop(seen);
@@ -97,7 +136,7 @@ impl ShutdownLeadershipTransfer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use duramen_model::{NodeId, ReplicaId, Term};
+    use duramen_model::{NodeId, ReplicaId, Term, TopicId};
     use duramen_raft::Membership;
     use slog::o;
     use std::collections::BTreeSet;
@@ -111,15 +150,18 @@ mod tests {
         actix_rt::System::new().block_on(waits_for_what_others_can_lead());
     }
 
-    async fn waits_for_what_others_can_lead() {
-        let live = Arc::<LiveCluster>::default();
-        let logger = Logger::root(slog::Discard, o!());
-        let hand_over = ShutdownLeadershipTransfer {
+    fn new_hand_over() -> ShutdownLeadershipTransfer {
+        ShutdownLeadershipTransfer {
             groups: Arc::default(),
-            live: Arc::clone(&live),
+            live: Arc::default(),
             kafka_connections: None,
-            logger,
-        };
+            logger: Logger::root(slog::Discard, o!()),
+        }
+    }
+
+    async fn waits_for_what_others_can_lead() {
+        let hand_over = new_hand_over();
+        let live = &hand_over.live;
         let lone = Arc::new(Membership::lone(replica(1)));
         live.leaders.leads_here(GroupId::CONTROLLER, Term(1), replica(1), lone);
         hand_over.until_nothing_is_led().await;
@@ -132,5 +174,19 @@ mod tests {
         assert!(futures_util::poll!(&mut waiting).is_pending(), "another one could lead");
         live.leaders.learn(GroupId::LOG, Term(2), Some(replica(2)));
         waiting.await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_with_many_leaderships_gives_up_soon_if_nobody_takes_them() {
+        let hand_over = new_hand_over();
+        let voters = BTreeSet::from([replica(1), replica(2)]);
+        let pair = Arc::new(Membership { voters, ..Membership::default() });
+        for number in 0..3000 {
+            let group = GroupId::partition_of(TopicId(2), number);
+            hand_over.live.leaders.leads_here(group, Term(1), replica(1), Arc::clone(&pair));
+        }
+        let began = tokio::time::Instant::now();
+        hand_over.run(Duration::from_secs(60)).await;
+        assert_eq!(began.elapsed(), 2 * HAND_OVER_TIMEOUT);
     }
 }

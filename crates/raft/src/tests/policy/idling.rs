@@ -22,6 +22,19 @@ fn a_leader_quiesces_after_three_election_timeouts_without_work() {
 }
 
 #[test]
+fn a_group_that_no_client_uses_quiesces_after_two_heartbeats() {
+    let mut leader = Fixture { is_in_use: false, ..Fixture::leader(&[1, 2, 3]) };
+    let due = 1 + 2 * leader.raft.config.heartbeat_ticks as u64;
+    assert_eq!(leader.run_until(100), [(due, quiesce(&[2, 3]))]);
+
+    leader.policy.idling.wake();
+    (leader.responding, leader.env.connected) = (vec![2], vec![2]);
+    leader.run_until(100);
+    assert!(leader.policy.idling.is_quiesced());
+    assert!(leader.raft.progress().iter().any(|it| !it.is_active), "it has missed node 3 first");
+}
+
+#[test]
 fn a_silent_follower_keeps_the_group_awake_until_its_connection_is_lost() {
     let mut leader = Fixture::leader(&[1, 2, 3]);
     assert_eq!(leader.run_until(5), []);

@@ -20,6 +20,7 @@ struct FakeEnvironment {
     conditions: BTreeMap<u32, NodeSelfReportedHealth>,
     targets: Vec<u32>,
     avoids_four_voters: bool,
+    has_free_turn: bool,
     planned_incarnation: u32,
 }
 
@@ -64,6 +65,10 @@ impl GroupEnvironment for FakeEnvironment {
         self.avoids_four_voters && change.after.len() == 4
     }
 
+    fn has_free_turn(&self) -> bool {
+        self.has_free_turn
+    }
+
     fn planned_incarnation(&self) -> u32 {
         self.planned_incarnation
     }
@@ -79,6 +84,8 @@ struct Fixture {
     is_disk_full: bool,
     is_confirmed: bool,
     has_work: bool,
+    is_in_use: bool,
+    turn: Turn,
 }
 
 impl Fixture {
@@ -92,6 +99,7 @@ impl Fixture {
                 conditions: BTreeMap::new(),
                 targets: targets.to_vec(),
                 avoids_four_voters: false,
+                has_free_turn: true,
                 planned_incarnation: u32::MAX,
             },
             tick: 0,
@@ -99,6 +107,8 @@ impl Fixture {
             is_disk_full: false,
             is_confirmed: false,
             has_work: false,
+            is_in_use: true,
+            turn: Turn::None,
         }
     }
 
@@ -109,6 +119,7 @@ impl Fixture {
             tick: self.tick,
             leads: self.raft.role() == Role::Leader,
             is_disk_full: self.is_disk_full,
+            turn: self.turn,
         };
         (&mut self.policy, view)
     }
@@ -123,6 +134,7 @@ impl Fixture {
                 match &effect {
                     PolicyEffect::Change(change) => self.raft.change(change).unwrap(),
                     PolicyEffect::Transfer(to, _) => self.raft.transfer(*to),
+                    PolicyEffect::QueueTransfer { .. } => self.turn = Turn::Queued,
                     PolicyEffect::Resign(_) => self.raft.resign(),
                     PolicyEffect::Ping
                     | PolicyEffect::ConfirmTargets
@@ -147,13 +159,14 @@ impl Fixture {
     }
 
     fn decide(&mut self) -> Vec<PolicyEffect> {
-        let Self { is_confirmed, has_work, .. } = *self;
+        let Self { is_confirmed, has_work, is_in_use, .. } = *self;
         let (policy, view) = self.policy_with_view();
-        let mut effects = policy.reconcile(&view, is_confirmed.then(|| view.env.targets()));
+        let mut effects =
+            policy.reconcile(&view, is_confirmed.then(|| view.env.targets()), is_in_use);
         effects.extend(policy.transfers.hand_over_if_full(&view));
         effects.extend(policy.transfers.hand_over_if_sick(&view));
         effects.extend(policy.broken_links.resign_if_stuck(&view));
-        effects.extend(policy.quiesce_if_idle(&view, has_work));
+        effects.extend(policy.quiesce_if_idle(&view, has_work, is_in_use));
         effects
     }
 }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::PolicyEffect::{Ping, Resign, Transfer};
+use crate::PolicyEffect::{Ping, QueueTransfer, Quiesce, Resign, Transfer};
 use crate::ResignReason::StalledDisk;
 use crate::TransferReason::{FullDisk, Placement, UnhealthyNode};
 use std::time::Duration;
@@ -22,6 +22,52 @@ fn a_hand_back_that_keeps_failing_waits_before_each_attempt() {
     assert!(leader.raft.is_handing_over());
     assert_eq!(leader.run_until(74), []);
     assert!(!leader.raft.is_handing_over(), "writes resume between the attempts");
+}
+
+/// Checks that the leader queues, goes idle, and transfers its leadership as soon as its turn has come.
+fn assert_sleeps_until_its_turn(mut leader: Fixture, reason: TransferReason) {
+    leader.env.has_free_turn = false;
+    let mut effects = leader.run_until(100);
+    effects.retain(|(_, effect)| *effect != Ping);
+    assert!(matches!(effects[..], [(_, QueueTransfer { .. }), (_, Quiesce(_))]), "{effects:?}");
+    let (policy, view) = leader.policy_with_view();
+    assert!(policy.needs_turn(&view));
+    leader.turn = Turn::Held;
+    leader.policy.idling.wake();
+    let effects = leader.run_until(leader.tick + 2);
+    assert!(effects.iter().any(|(_, it)| *it == Transfer(replica(2), reason)), "{effects:?}");
+}
+
+#[test]
+fn a_hand_back_sleeps_until_its_turn() {
+    assert_sleeps_until_its_turn(substitute_leader(), Placement);
+    let unused = || Fixture { is_in_use: false, ..substitute_leader() };
+    assert_eq!(unused().run_until(2), [(2, QueueTransfer { after_ticks: 20 })]);
+    assert_sleeps_until_its_turn(unused(), Placement);
+}
+
+#[test]
+fn a_queued_leader_stays_awake_while_the_delay_of_its_hand_back_runs_again() {
+    let mut leader = Fixture { is_in_use: false, ..substitute_leader() };
+    leader.env.has_free_turn = false;
+    leader.run_until(2);
+    assert_eq!(leader.turn, Turn::Queued);
+    leader.policy.on_targets_changed();
+    leader.run_until(20);
+    assert!(!leader.policy.idling.is_quiesced());
+}
+
+#[test]
+fn a_leader_in_maintenance_sleeps_until_its_turn_but_one_with_a_stalled_disk_needs_none() {
+    let mut leader = Fixture::leader(&[1, 2, 3]);
+    let maintenance = NodeSelfReportedHealth { is_in_maintenance: true, ..Default::default() };
+    leader.env.conditions.insert(1, maintenance);
+    assert_sleeps_until_its_turn(leader, UnhealthyNode);
+
+    let mut leader = Fixture::leader(&[1, 2, 3]);
+    leader.env.conditions.insert(1, stalled_disk());
+    leader.env.has_free_turn = false;
+    assert_eq!(leader.run_until(5), transfers_to_two(UnhealthyNode, &[1]));
 }
 
 #[test]
