@@ -153,3 +153,21 @@ fn metadata_waits_for_the_first_leaders_of_a_topic_that_another_client_creates()
         });
     });
 }
+
+#[test]
+fn a_trial_refuses_partitions_that_do_not_fit_into_the_memory() {
+    simulate(|| {
+        let budget = duramen_ops::settings::ByteSize(16 << 20);
+        let node = TestNode::builder().settings(move |it| it.node.memory_bytes = Some(budget));
+        let node = node.start();
+        node.until("it has reported its memory", |node| {
+            node.cluster().live.conditions.own_status().services_memory.is_some()
+        });
+        let client = &mut block_on(Client::connect(node.kafka_addr()));
+        let topics = vec![counted("narrow", 3, 1), counted("wide", 300, 1)];
+        let trial = CreateTopicsRequest::default().with_topics(topics).with_validate_only(true);
+        let tried = block_on(client.ask(7, &trial)).topics;
+        let codes: Vec<_> = tried.iter().map(|topic| topic.error_code).collect();
+        assert_eq!(codes, [0, Code::PolicyViolation.code()]);
+    });
+}

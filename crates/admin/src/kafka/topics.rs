@@ -8,6 +8,7 @@ use duramen_frontends::kafka::admin::{
 };
 use duramen_metadata::access::Action;
 use duramen_metadata::cluster::Command;
+use duramen_metadata::cluster::planner::nodes_to_avoid;
 use duramen_model::TopicName;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
@@ -58,8 +59,12 @@ pub fn check_may_change(
 /// Makes the controller's checks for the command of a `validate_only` request, which never reaches the controller.
 pub fn check_trial(session: &KafkaSession, command: &Command) -> Result<(), KafkaError> {
     let catalogue = session.app.control.catalogue_with_hidden();
-    let checked =
-        catalogue.check_copies_min(command).and_then(|()| catalogue.check_limits(command));
+    let snapshot = session.app.topics.cluster_snapshot();
+    let absent = || nodes_to_avoid(&catalogue, &snapshot, command, &[]);
+    let checked = catalogue
+        .check_copies_min(command)
+        .and_then(|()| catalogue.check_limits(command))
+        .and_then(|()| snapshot.check_replica_memory(&catalogue, command, absent));
     checked.map_err(|rejection| topic_error_to_kafka(&rejection.into()))
 }
 
