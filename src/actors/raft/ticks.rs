@@ -3,8 +3,8 @@
 use super::RaftContext;
 use super::{RaftActor, RaftOptions, RaftPlan};
 use duramen_api::conditions::NodeImpairment;
-use duramen_model::{GroupId, PeerMessage, RaftIndex, ReplicaId, Term};
-use duramen_raft::{GroupEnvironment, PartitionRaft, PolicyEffect, Role};
+use duramen_model::{GroupId, PeerMessage, RaftIndex, Term};
+use duramen_raft::{PartitionRaft, PolicyEffect, Role};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -178,12 +178,9 @@ impl RaftActor {
         let is_about_to = self.election_permit.is_none()
             && self.raft.as_ref().is_some_and(PartitionRaft::is_about_to_campaign);
         // Without a majority, the replica only sends pre-votes, and would hold its permit for as long as the outage lasts.
-        !is_about_to || !self.reaches_majority() || self.request_election_permit()
-    }
-
-    fn reaches_majority(&self) -> bool {
-        let reaches = |id: ReplicaId| id == self.plan.me || self.plan.reaches(id.node());
-        self.raft.as_ref().is_some_and(|raft| raft.membership().has_majority(reaches))
+        !is_about_to
+            || self.policy_with_view().is_some_and(|(_, view)| !view.reaches_majority())
+            || self.request_election_permit()
     }
 
     /// Tries to acquire a permit to stand for election. Returns `false` if too many of this node's replicas already

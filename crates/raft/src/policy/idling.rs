@@ -169,10 +169,9 @@ impl GroupView<'_> {
     }
 
     fn is_idle_leader(&self) -> bool {
-        let is_reachable = |replica: ReplicaId| self.is_reachable(replica);
-        self.raft.is_settled_without(|replica| !is_reachable(replica))
+        self.raft.is_settled_without(|replica| !self.is_reachable(replica))
             // Only ticks make a leader step down or hand over.
-            && (self.raft.membership().has_majority(is_reachable) || is_injected(InjectedBug::QuietWithoutMajority))
+            && (self.reaches_majority() || is_injected(InjectedBug::QuietWithoutMajority))
             && (!self.is_sick_leader() || self.turn == Turn::Queued && self.is_only_in_maintenance())
             && !self.is_disk_full
             && (!self.is_full_leader() || self.successor_with_space().is_none())

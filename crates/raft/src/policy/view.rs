@@ -77,6 +77,10 @@ impl GroupView<'_> {
         replica == self.me() || self.env.reaches(replica.node())
     }
 
+    pub fn reaches_majority(&self) -> bool {
+        self.raft.membership().has_majority(|replica| self.is_reachable(replica))
+    }
+
     /// Returns whether the node that hosts `replica` reports it as failed.
     pub(super) fn has_failed(&self, replica: ReplicaId) -> bool {
         self.env.condition(replica.node()).failed_replicas.contains(&self.group())
